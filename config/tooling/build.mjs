@@ -40,6 +40,7 @@ const entries = {
   spawner: 'src/entry/spawner.ts',
   sidecar: 'src/features/network/sidecar/main.ts',
   'share-helper': 'src/features/applications/host-access/share-helper-main.ts',
+  'git-runner': 'src/features/applications/git/runner/main.ts',
   'view-server': 'src/features/applications/docker-socket/server/main.ts',
   'folder-mounts': 'src/features/data/live-folders/fuse/mount-main.ts',
   'folder-server': 'src/features/data/live-folders/fuse/server-main.ts',

@@ -21,6 +21,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['adopt', 'move a Compose project from Docker into the cluster, with its data', loadMoves],
     ['eject', 'move a Compose project from the cluster to Docker, with its data', loadMoves],
     ['compose', 'manage a Compose project; compose update takes its newest images', loadCompose],
+    [
+      'git',
+      'deploy the stacks of a git repository as it changes',
+      async () => (await import('#features/applications/git/cli.ts')).gitCommands,
+    ],
     ['run', 'run a container or a process as a task', async () => (await import('./commands/task/run.ts')).runCommand],
     [
       'apply',

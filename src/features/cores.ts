@@ -7,6 +7,7 @@ import { codeCore } from './compute/code-runs/core.ts';
 import { bindImportsCore, composeCore, oneOffCore, stackSecretsCore } from './applications/compose/core.ts';
 import { containersCore } from './applications/container-tools/core.ts';
 import { domainsCore } from './network/https-domains/core.ts';
+import { gitCore } from './applications/git/core.ts';
 import { keysCore } from './cluster/key-rotation/core.ts';
 import { networkCore } from './network/service-network/core.ts';
 import { mountsCore } from './data/project-volumes/core.ts';
@@ -58,4 +59,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   stackUpdatesCore,
   outagesCore,
   capacityCore,
+  gitCore,
 ];

@@ -1,5 +1,6 @@
 import { chainRestore } from './compute/chains/restore.ts';
 import { stackFilesRestore } from './applications/compose/restore.ts';
+import { gitRestore } from './applications/git/restore.ts';
 import { hostnameRestore } from './applications/container-tools/restore.ts';
 import { domainRestore } from './network/https-domains/restore.ts';
 import { clusterSettingsRestore } from './data/export/restore.ts';
@@ -16,5 +17,6 @@ export const featureRestores: FeatureRestores = async (client, exported, only, s
   if (only !== undefined) return [secrets, files, hostnames, domains];
   const strategies = await strategyRestore(client, exported);
   const chains = chainRestore(client, exported, strategies.hasInstance);
-  return [strategies, chains, secrets, files, hostnames, domains, clusterSettingsRestore(client, exported)];
+  const settings = clusterSettingsRestore(client, exported);
+  return [strategies, chains, secrets, files, hostnames, domains, settings, gitRestore(client, exported)];
 };

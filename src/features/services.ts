@@ -2,7 +2,7 @@ import type { KeptLogs } from '#ports/kept-logs.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import { openBlobs } from '#storage/blobs/open-blobs.ts';
-import { createAccessService, isLocalRequest } from './cluster/api-access/service.ts';
+import { createAccessService, isLocalRequest, type StackLookups } from './cluster/api-access/service.ts';
 import { createAdoptService } from './applications/adopt/service.ts';
 import { type BackupService, createBackupService } from './data/backup/service.ts';
 import { createCapacityService } from './cluster/capacity/service.ts';
@@ -14,6 +14,7 @@ import type { FeatureContext } from './context.ts';
 import { createDiskService } from './data/disk-space/service.ts';
 import { createDomainService, publishedPageOf } from './network/https-domains/service.ts';
 import { createExportService } from './data/export/service.ts';
+import { createGitService } from './applications/git/service.ts';
 import { createImageService, type ImageService } from './applications/images/service.ts';
 import { SidecarService } from './network/sidecar/service.ts';
 import { seedPrefix } from './data/project-volumes/document.ts';
@@ -66,6 +67,12 @@ export interface FeatureServices {
   readonly all: readonly FeatureService[];
 }
 
+const STACK_LOOKUPS: StackLookups = {
+  stacks: (state) => stacks.all(state),
+  secret: (state, kind, name) => SECRET_TABLES[kind].get(state, name),
+  seedPrefix,
+};
+
 /** Every feature's service. One that needs another gets it as an argument. */
 export async function createFeatureServices(ctx: FeatureContext): Promise<FeatureServices> {
   const { driver } = ctx;
@@ -110,15 +117,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const domains = createDomainService(ctx, { images, directory: network.directory, dns: () => sidecar.localServer() });
   const all: FeatureService[] = [
     ctx.fast,
-    createAccessService(
-      ctx,
-      {
-        stacks: (state) => stacks.all(state),
-        secret: (state, kind, name) => SECRET_TABLES[kind].get(state, name),
-        seedPrefix,
-      },
-      publishedPageOf(ctx),
-    ),
+    createAccessService(ctx, STACK_LOOKUPS, publishedPageOf(ctx)),
     createDiskService(ctx, { blobs, copies: () => localCopies(ctx.dataDir) }),
     telemetry,
     logs,
@@ -139,7 +138,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       needs: () => exportNeeds(driver.peer.state(), ctx.dataKeys),
     }),
     createComposeService(ctx, mounts.transfers),
-    createStackUpdateService(ctx, images.operations),
+    createStackUpdateService(ctx, images.operations, mounts.transfers),
+    createGitService(ctx, mounts.transfers, STACK_LOOKUPS),
     mounts,
     network,
     createReachabilityService(ctx),

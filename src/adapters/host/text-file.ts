@@ -36,12 +36,12 @@ export function readTextFile(path: string): string {
   } finally {
     if (fd !== undefined) closeSync(fd);
   }
-  return decode(Buffer.concat(chunks), path);
+  return decodeTextFile(Buffer.concat(chunks), path);
 }
 
 /** Like readTextFile. `name` identifies the stream in errors. */
 export async function readTextStream(stream: AsyncIterable<Uint8Array>, name: string): Promise<string> {
-  return decode(await readUpTo(stream, MAX_FILE_BYTES), name);
+  return decodeTextFile(await readUpTo(stream, MAX_FILE_BYTES), name);
 }
 
 /** What messages call a path that was given on the command line. */
@@ -57,7 +57,8 @@ export function decodeText(bytes: Buffer): string {
   return new TextDecoder(mark === 'fffe' ? 'utf-16le' : mark === 'feff' ? 'utf-16be' : 'utf-8').decode(bytes);
 }
 
-function decode(bytes: Buffer, name: string): string {
+/** Decodes a text file as `readTextFile` does. `name` is for the error. */
+export function decodeTextFile(bytes: Buffer, name: string): string {
   if (bytes.length > MAX_FILE_BYTES)
     throw new TaskOrgError('invalid_input', `${name} is larger than ${MAX_FILE_BYTES / 1024 ** 2} MiB`);
   const text = decodeText(bytes);

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
+import { findCommand } from '#adapters/process/command-path.ts';
 import { killTarget } from '#adapters/process/kill-target.ts';
 import { cgroupsOf } from '#adapters/process/cgroup-fs.ts';
 import { findRclone, INSTALL_HINT, inspectRclone } from '#adapters/rclone/process.ts';
@@ -9,6 +10,7 @@ import { selfTest } from '#boot/self-test.ts';
 import { ApiClient, resolveTarget } from '#client/api-client.ts';
 import { defaultDataDir, installedService, isRoot, supervisorPid } from '#client/local-peer.ts';
 import { pollUntil } from '#driver/retry.ts';
+import type { GitView } from '#features/applications/git/schemas.ts';
 import { checkSandbox } from '#features/compute/code-runs/client.ts';
 import {
   checkClock,
@@ -26,6 +28,7 @@ import {
   error,
   type Finding,
   judgeFencing,
+  judgeGit,
   judgePlatform,
   judgeRclone,
   judgeReplication,
@@ -117,6 +120,13 @@ async function checkReplication(dataDir: string, pid: number | undefined, needsE
   return [judgeReplication([]), ...(hasCapability(CAP_SYS_RESOURCE, peer) ? [] : [judgeReclaim(cgroupsOf(peer))])];
 }
 
+async function checkGit(dataDir: string, isRunning: boolean): Promise<Finding> {
+  const missing = ['git', 'ssh'].filter((name) => findCommand(name, process.env.PATH ?? '', '/') === undefined);
+  const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
+  const view = missing.length > 0 && isRunning ? await ask<GitView>(client, '/v1/git').catch(() => {}) : undefined;
+  return judgeGit(missing, Boolean(view?.repositories.length));
+}
+
 export function doctorCommand(program: Command): void {
   const command = program
     .command('doctor [peer-options...]')
@@ -151,6 +161,7 @@ export function doctorCommand(program: Command): void {
       ...(await (pid === undefined ? checkPorts(settings.listen, settings.mdns) : checkPeer(dataDir))),
       ...(settings.witness ? [] : await checkReplication(dataDir, pid, needsEngine)),
       judgeRclone(rclone === undefined ? undefined : await inspectRclone(rclone), INSTALL_HINT),
+      await checkGit(dataDir, pid !== undefined),
       await checkClock(),
       checkDisk(dataDir),
     ];

@@ -215,6 +215,11 @@ const PROBLEM_FIELDS = {
     Type.Array(Type.String(), { description: 'of each stack whose images are being updated' }),
   ),
   pausedUpdates: Type.Optional(Type.Array(Type.Object({ stack: Type.String(), problem: Type.String() }))),
+  gitProblems: Type.Optional(
+    Type.Array(Type.Object({ name: Type.String(), problem: Type.String(), next: Type.String() }), {
+      description: 'the stacks and repositories whose commits need a person; absent if there are none',
+    }),
+  ),
   rebootProblem: Type.Optional(Type.String({ description: 'why the latest reboot of the machines stopped' })),
   soleImages: Type.Optional(
     Type.Array(Type.Object({ image: Type.String(), node: Type.String(), tasks: Type.Array(Type.String()) }), {
@@ -360,6 +365,7 @@ export const WhyView = Type.Object({
   ),
   backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
+  git: Type.Optional(Type.Array(Type.String(), { description: "its stack's commit, and what waits or has failed" })),
   ...SHARE_FIELDS,
   decisions: Type.Array(DecisionView),
   lastOutput: Type.Optional(LastOutput),

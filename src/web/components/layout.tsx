@@ -8,9 +8,10 @@ export type Children = { children?: ComponentChildren };
 export type Tone = 'good' | 'warn' | 'bad' | 'plain';
 
 export function toneOf(state: string): Tone {
-  if (/^(alive|running|serving|healthy|success|succeeded|completed|newest|restored)$/.test(state)) return 'good';
-  if (/dead|lost|fail|error|unhealthy|killed|timed/.test(state)) return 'bad';
-  return /ing$|suspect|degraded|drain|down|backoff|queued|branch|paused|-back/.test(state) ? 'warn' : 'plain';
+  if (/^(alive|running|serving|healthy|success|succeeded|completed|newest|restored|deployed)$/.test(state))
+    return 'good';
+  if (/dead|lost|fail|error|unhealthy|killed|timed|invalid/.test(state)) return 'bad';
+  return /ing$|suspect|degraded|drain|down|backoff|queued|branch|paused|-back|^held$/.test(state) ? 'warn' : 'plain';
 }
 
 export const Badge = ({ state }: { state: string }) => <span class={`badge ${toneOf(state)}`}>{state}</span>;

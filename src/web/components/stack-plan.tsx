@@ -9,7 +9,7 @@ import { useQuery } from '../state/query.ts';
 import { navigate } from '../state/router.ts';
 import { changedFiles, type Deployed, type Project } from '../state/stack-files.ts';
 import { TextDiff } from './code-editor.tsx';
-import { Form, toast } from './forms.tsx';
+import { Check, Form, toast } from './forms.tsx';
 import { Empty, Notice } from './layout.tsx';
 import { Table } from './table.tsx';
 import { AllowNeeds } from './allow.tsx';
@@ -21,6 +21,16 @@ type Planned = FilesDeployed & { readonly request: Request };
 
 const send = ({ name, ...body }: Request, dryRun: boolean, signal?: AbortSignal) =>
   call<FilesDeployed>('PUT', v1`/stacks/${name}/files`, { ...body, dryRun, removeOrphans: true }, signal);
+
+const sendAsUpdate = ({ name, recreate: _, ...body }: Request) =>
+  call<FilesDeployed>('PUT', v1`/stacks/${name}/updates/files`, { ...body, removeOrphans: true });
+
+/** Whether the plan replaces, adds or removes a container of a stack that exists, in a way that an update can undo. */
+const canBeUpdate = ({ steps, irreversible, request }: Planned): boolean =>
+  irreversible === undefined &&
+  !request.recreate &&
+  steps.some(({ action }) => action !== 'create') &&
+  steps.some(({ action, replaces }) => replaces || action === 'create' || action === 'remove');
 
 async function load(
   key: string,
@@ -72,23 +82,24 @@ const effectsOf = ({ steps, blocked }: FilesDeployed): string =>
 function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
   const { request, name, steps, mounts = [] } = plan;
   const after = { variables: {}, ...request };
-  const deploy = async (): Promise<void> => {
+  const deploy = async (asUpdate: boolean): Promise<void> => {
     if (effectsOf(await send(request, true)) !== effectsOf(plan)) {
       toast.set({ text: 'Nothing was deployed, because the plan has changed. Review it again.', isError: true });
       return planAgain();
     }
-    const { revision, warnings } = await send(request, false);
+    const { revision, warnings } = await (asUpdate ? sendAsUpdate(request) : send(request, false));
     // Until the live view has the stack, its page would say "not found".
     for (let tries = 0; tries < 40 && !cluster.value?.tasks.some(({ stack }) => stack === name); tries++)
       await sleep(50);
     const news = warnings.filter((one) => !plan.warnings.includes(one));
-    toast.set({ text: [`Revision ${revision} of ${name} accepted`, ...news].join('\n'), isError: news.length > 0 });
+    const done = asUpdate ? `The update of ${name} has begun` : `Revision ${revision} of ${name} accepted`;
+    toast.set({ text: [done, ...news].join('\n'), isError: news.length > 0 });
     onDeployed?.();
     navigate('stacks', name);
   };
-  const submit = (): Promise<void> => {
+  const submit = (form: FormData): Promise<void> => {
     setDeploying(true);
-    return deploy().finally(() => setDeploying(false));
+    return deploy(form.has('update')).finally(() => setDeploying(false));
   };
   if (
     steps.every(({ action }) => action === 'unchanged') &&
@@ -124,6 +135,15 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
         />
       )}
       {deployed.latest > 0 && <Difference before={deployed} after={after} />}
+      {canBeUpdate(plan) && (
+        <>
+          <Check name="update" label="Deploy as an update (compose update --files)" />
+          <small>
+            A stack with data is stopped and backed up first. If the new version fails, the files, images and data go
+            back together.
+          </small>
+        </>
+      )}
     </Form>
   );
 }

@@ -61,7 +61,8 @@ export function StackUpdates({ stack }: { stack: string }) {
           run={(form) => send('POST', '/rollback', { withData: form.has('data') })}
         >
           <p>
-            Return all services to the images from before the latest update? They may not read data that it converted.
+            Return all services to the images and files from before the latest update? They may not read data that it
+            converted.
           </p>
           <Check name="data" label="Also restore the data from before it, and keep newer data as a branch" />
         </Action>
@@ -83,8 +84,11 @@ export function StackUpdates({ stack }: { stack: string }) {
           columns={{
             Started: (one) => ago(one.startedAt),
             Outcome: (one) => <StateWithReason state={one.state} reason={one.summary} />,
-            Images: ({ changes }) =>
-              changes.map(({ service, to }) => `${service} ${shortImageId(to)}`).join(', ') || NONE,
+            Changes: ({ changes, edits = [] }) =>
+              [
+                ...changes.map(({ service, to }) => `${service} ${shortImageId(to)}`),
+                ...edits.map(({ service, action }) => `${service} ${action}`),
+              ].join(', ') || NONE,
           }}
         />
       )}

@@ -3,6 +3,7 @@ import type { DeployFiles, StackFile } from '#features/applications/compose/sche
 import type { FieldIssue } from '#model/errors.ts';
 import { CodeEditor } from '../components/code-editor.tsx';
 import { Action, Choice, Field, textOf } from '../components/forms.tsx';
+import { useGitLink } from '../components/git.tsx';
 import { Card, Empty, ErrorNotice, Link, Notice } from '../components/layout.tsx';
 import { Difference, StackPlan, usePlan } from '../components/stack-plan.tsx';
 import { Table } from '../components/table.tsx';
@@ -152,6 +153,7 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
   const draft = saved ?? (stack && deployed ? { ...deployed, name, base: deployed } : BLANK);
   const { files, variables, base, replication = 'default' } = draft;
   const [once, setOnce] = useState<Once>({});
+  const link = useGitLink(name);
   // A stack that was removed and created again may have the same revision.
   const isStale = !!deployed?.latest && (deployed.latest !== base.latest || changedFiles(base, deployed).length > 0);
   const isReady = deployed && isStackName(name) && (stack || files[0]?.text);
@@ -187,6 +189,12 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
         )}
         {name && !isStackName(name) && (
           <Notice tone="bad">A name has up to 63 lowercase letters, digits, - and _.</Notice>
+        )}
+        {link && (
+          <Notice>
+            This stack follows the repository {link.repository}. If you edit a file that comes from there, its commits
+            are held until you approve one or commit the same edit.
+          </Notice>
         )}
         <Files draft={draft} edit={edit} problems={check.problems} />
         <ErrorNotice error={mistake} />

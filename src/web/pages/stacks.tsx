@@ -3,6 +3,7 @@ import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
+import { Repositories, StackGit } from '../components/git.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
 import { Card, Heading, Link, NotFound, Notice, PrimaryLink } from '../components/layout.tsx';
 import { TaskState } from '../components/outage.tsx';
@@ -38,6 +39,7 @@ export function Stacks() {
           }}
         />
       </Card>
+      <Repositories />
       {removed && (
         <Card title="Removed stacks">
           <p>Their files and data are kept. Edit one to deploy it again.</p>
@@ -109,6 +111,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
           }}
         />
       </Card>
+      <StackGit stack={name} />
       <StackUpdates stack={name} />
       {task ? (
         <>

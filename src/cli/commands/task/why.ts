@@ -62,6 +62,7 @@ export function whyCommand(program: Command): void {
     for (const { target, share } of why.shares ?? []) out.detail('shared storage: ', `${target} is on ${share}`);
     if (why.backup) out.detail('backup: ', why.backup);
     for (const line of why.replication ?? []) out.detail('', line);
+    for (const line of why.git ?? []) out.detail('git: ', line);
     for (const d of why.decisions) {
       // The reason of an acceptance says all that its entry would.
       if (out.isBrief && d.what === 'accepted') {

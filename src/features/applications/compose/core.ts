@@ -7,16 +7,17 @@ import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, removeStack, stagePart } from './core/commands.ts';
-import { fileParts, importRevision, revisions, stageFiles } from './core/revisions.ts';
+import { fileParts, importRevision, reservedFiles, revisions, stageFiles } from './core/revisions.ts';
 import { followersController } from './core/followers.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
 
-export { deployStack, removeStack } from './core/commands.ts';
+export { checkDeployment, DeployBody, deployStack, dropStagedParts, removeStack } from './core/commands.ts';
+export { presentRevision, reservedFiles, revisionsOf } from './core/revisions.ts';
 export { holdersVersion } from './core/adoption.ts';
-export { planDeployment } from './core/plan.ts';
+export { draftTask, type PlanStep, planDeployment } from './core/plan.ts';
 
 export const composeCore: FeatureCore = {
-  records: [stacks, stagedParts, globalTasks, adoptions, revisions, fileParts],
+  records: [stacks, stagedParts, globalTasks, adoptions, revisions, fileParts, reservedFiles],
   commands: [stagePart, deployStack, removeStack, resizeGlobalTask, stageFiles, importRevision],
   afterApply: indexGlobalTasks,
   controllers: [globalModeController, followersController],

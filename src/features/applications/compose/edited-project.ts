@@ -4,7 +4,7 @@ import { overlaps } from '#model/host-paths.ts';
 import { type DeployedTask, isBindVolume, type MountPlan } from '#features/data/project-volumes/document.ts';
 import { MAX_EXPANDED_SIZE, textStack } from './document.ts';
 import type { StoredProject } from './files-schemas.ts';
-import { loadProject, type Project } from './loader/load-project.ts';
+import { loadProject, type Project, servicesToUpdate } from './loader/load-project.ts';
 import type { StackNetwork } from './model.ts';
 import { FROM_FOLDER, mountSettings, planStoredMounts, storedBytes, storedOptions } from './stored-project.ts';
 import { withChoices } from './translate/adoption.ts';
@@ -85,12 +85,7 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
 /** Loads the project, including the services that were deployed by name or in another profile. */
 function load({ name, stored, deployed }: EditedProject): Project {
   const options = { ...storedOptions(name, stored), maxSize: MAX_EXPANDED_SIZE };
-  const project = loadProject(options);
-  const { services, allServices } = project;
-  const others = deployed.flatMap(({ service = '' }) =>
-    allServices.has(service) && !services.has(service) ? service : [],
-  );
-  return others.length === 0 ? project : loadProject({ ...options, services: [...services.keys(), ...others] });
+  return loadProject({ ...options, services: servicesToUpdate(options, deployed) });
 }
 
 /** A bind's data is either at its path or in a volume, and only `up` can move it. */

@@ -25,6 +25,19 @@ export const DeploymentId = Type.String({ pattern: '^[A-Za-z0-9_.-]{1,128}$' });
 export const StackSpecs = Type.Array(TaskSpec, { maxItems: STACK_LIMITS.services });
 export const StackSource = Str(1024);
 
+export const FilesId = Type.String({ pattern: '^[0-9a-f]{32}$' });
+export const FilesRef = Closed({ id: FilesId, parts: Whole(1, 64) });
+export type FilesRef = Static<typeof FilesRef>;
+export const AUTHORED = { by: Str(128), origin: Type.Enum(['cli', 'page', 'api']), files: Type.Optional(FilesRef) };
+
+/** This is a field of `stack.deploy`. The stack must have the revision `basis`, or must not exist if that is null. */
+export const RevisionStep = Closed({
+  ...AUTHORED,
+  basis: Type.Optional(Type.Union([Whole(), Type.Null()])),
+  isPartial: Type.Optional(Type.Literal(true)),
+});
+export type RevisionStep = Static<typeof RevisionStep>;
+
 const StackRecord = Closed({
   name: StackName,
   /** Counts deployments. */

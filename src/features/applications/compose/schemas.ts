@@ -8,7 +8,14 @@ import { StartAdopted } from './core/adoption.ts';
 import { StoredProject } from './files-schemas.ts';
 import { STACK_LIMITS, StackName } from './model.ts';
 
-export type { DeployFiles, StackFile, StackFiles, StackRevision } from './files-schemas.ts';
+export {
+  DeployFiles,
+  type ProjectView,
+  type StackFile,
+  type StackFiles,
+  type StackRevision,
+  type StoredProject,
+} from './files-schemas.ts';
 
 // Bodies of the stack routes.
 
@@ -110,6 +117,7 @@ export const DeployView = Type.Object({
     Type.String({ description: 'in a dry run: what a machine must allow, or the user must choose, first' }),
   ),
   notAllowed: Flag('it is blocked by the allow-lists'),
+  irreversible: Type.Optional(Type.String({ description: 'in a dry run: why this cannot be deployed as an update' })),
   missingGrants: Type.Optional(MissingGrants),
   space: Type.Optional(SpacePlan),
   warnings: Type.Array(Type.String()),

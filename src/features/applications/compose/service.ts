@@ -16,6 +16,10 @@ import { createSignals } from './service/signals.ts';
 import { volumeLabels } from './service/volume-labels.ts';
 
 export { stopWavesKeepingEnded } from './core/start-plan.ts';
+export { deployEdit, deployFiles, type FilesContext } from './service/deploy-files.ts';
+export type { Handover } from './service/deploy.ts';
+export { editorOf, filesContexts } from './service/files-routes.ts';
+export { findStored } from './service/stored-files.ts';
 export { takeDown } from './service/lifecycle.ts';
 export { storeValues } from './service/specs.ts';
 

@@ -42,7 +42,7 @@ export function mountSettings(project: Project, { holdings }: MountPlan): Pick<S
 }
 
 /** Matches names such as nginx.conf, .env and Caddyfile, but not conf.d. */
-const looksLikeFile = (path: string): boolean => /\.(?!d$)[^.]+$|^[A-Z]\w*file$/.test(basename(path));
+export const looksLikeFile = (path: string): boolean => /\.(?!d$)[^.]+$|^[A-Z]\w*file$/.test(basename(path));
 
 /**
  * Gives each copied bind the upload that the cluster has. `seedOf` also gets the seed of an empty folder. A new directory that

@@ -5,7 +5,7 @@ import { rolloutController } from './core/controller.ts';
 import { rolloutHook } from './core/transitions.ts';
 import { rolloutOperations } from './core/operations.ts';
 
-export { revertImage } from './core/commands.ts';
+export { markRevisionFailed, revertImage } from './core/commands.ts';
 export { isServing } from './core/controller.ts';
 export { lacksRoomForBranches, noteOtherVersion, uncoveredPaths, writtenPaths } from './core/data-risk.ts';
 export { disownBackup, historyOf, keepOwnBackups, previousRevision, revisionOf, unpinBackup } from './core/history.ts';

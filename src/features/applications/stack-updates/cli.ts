@@ -7,12 +7,13 @@ import { shortImageId } from '#model/image-reference.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
 import type { TaskView } from '#services/api/schemas.ts';
-import { clientAction, examples, formatOption } from '#terminal/command.ts';
+import { clientAction, collect, examples, formatOption } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { type Listing, note, print, printTable, printWarnings } from '#terminal/output.ts';
 import { noteCost } from '#terminal/replaced-data.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
+import type { FileOptions } from './cli/files.ts';
 import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
 import { warnOfChanges } from '#terminal/unapplied-changes.ts';
 
@@ -20,7 +21,8 @@ const POLL_MS = 300;
 /** The command tolerates a silent peer for this long, because the peer may be restarting. */
 const SILENCE_MS = 60_000;
 
-interface Options extends ScheduleOptions {
+interface Options extends ScheduleOptions, FileOptions {
+  readonly files?: boolean;
   readonly monitor: number;
   readonly waitTimeout: number;
   readonly window?: number;
@@ -29,14 +31,23 @@ interface Options extends ScheduleOptions {
   readonly status?: boolean;
   readonly rollback?: boolean;
   readonly withData?: boolean;
-  readonly yes?: boolean;
   readonly detach?: boolean;
   readonly format: string;
 }
 
+const pathOf = (stack: string): string => `/v1/stacks/${encodeURIComponent(stack)}/updates`;
+const timingOf = ({ monitor, waitTimeout }: Options) => ({
+  monitorMs: monitor * 1000,
+  waitTimeoutMs: waitTimeout * 1000,
+});
+
 function expectCompanions(services: readonly string[], options: Options): void {
-  const { schedule, status, rollback } = options;
+  const { schedule, status, rollback, files, dryRun, build, deleteFiles, useProject, useCluster } = options;
   const problem =
+    (!files &&
+      (dryRun || build || deleteFiles || useProject || useCluster) &&
+      '--dry-run, --build, --delete-files, --use-project and --use-cluster need --files') ||
+    (files && services.length > 0 && '--files is for the whole stack; leave out the names of services') ||
     (schedule === undefined && options.window !== undefined && '--window needs --schedule') ||
     (options.withData && !rollback && '--with-data needs --rollback') ||
     (services.length > 0 &&
@@ -55,7 +66,11 @@ function printSchedule({ schedule }: UpdatesView): void {
   note(escapeLine(`scheduled: ${describeSchedule(schedule)}, within ${formatDuration(schedule.windowMs)}`));
 }
 
-const describeChanges = ({ changes, state }: UpdateView): string[] =>
+const describeEdit = (name: string, action: string, fields: readonly string[]): string =>
+  `${name} ${action}${fields.length > 0 ? ` (${fields.join(', ')})` : ''}`;
+
+const describeChanges = ({ changes, edits, state }: UpdateView): string[] =>
+  edits?.map(({ service, action, fields }) => describeEdit(service, action, fields)) ??
   changes.map(
     ({ service, from, to }) =>
       `${service} ${(state === 'rolled-back' ? [from, to, from] : [from, to]).map(shortImageId).join(' -> ')}`,
@@ -66,7 +81,10 @@ function printHistory({ items }: UpdatesView): void {
   printTable(
     [
       { title: 'STARTED', value: ({ startedAt }) => `${new Date(startedAt).toISOString().slice(0, 19)}Z` },
-      { title: 'BY', value: ({ isScheduled }) => (isScheduled ? 'schedule' : 'request') },
+      {
+        title: 'BY',
+        value: ({ isScheduled, commit }) => commit?.id.slice(0, 7) ?? (isScheduled ? 'schedule' : 'request'),
+      },
       { title: 'STATE', value: ({ state }) => state },
       { title: 'IMAGES', value: (update) => describeChanges(update).join(', ') },
     ],
@@ -85,7 +103,7 @@ async function fillProgress(client: ApiClient, stack: string): Promise<string[]>
     );
 }
 
-async function follow(client: ApiClient, stack: string, path: string, first: UpdateView): Promise<UpdateView> {
+async function follow(client: ApiClient, stack: string, first: UpdateView): Promise<UpdateView> {
   let [update, shown, heardAt] = [first, '', Date.now()];
   for (; isUnderWay(update); await delay(POLL_MS)) {
     const text = [update.summary, ...(update.state === 'restarting' ? await fillProgress(client, stack) : [])].join(
@@ -93,7 +111,7 @@ async function follow(client: ApiClient, stack: string, path: string, first: Upd
     );
     if (text !== shown) note(escapeLine(text));
     shown = text;
-    const view = await client.get<UpdatesView>(path).catch((cause: unknown) => {
+    const view = await client.get<UpdatesView>(pathOf(stack)).catch((cause: unknown) => {
       if (!hasCode(cause, 'unreachable', 'timeout', 'no_master')) throw cause;
       if (Date.now() - heardAt < SILENCE_MS) return undefined;
       throw new TaskOrgError('unreachable', 'the peer does not answer; the update goes on without it', {
@@ -108,12 +126,51 @@ async function follow(client: ApiClient, stack: string, path: string, first: Upd
   return update;
 }
 
+/** Prints the outcome, once there is one. Any but the `wanted` states sets the exit code. */
+async function finish(
+  client: ApiClient,
+  stack: string,
+  begun: UpdateView,
+  wanted: readonly string[],
+  options: Options,
+) {
+  if (!options.detach) note('this goes on if you interrupt the command; --status shows it');
+  const result = options.detach ? begun : await follow(client, stack, begun);
+  if (options.format === 'json') print(JSON.stringify(result));
+  else for (const line of [...describeChanges(result), result.summary]) print(escapeLine(line));
+  if (!options.detach && !wanted.includes(result.state)) process.exitCode = 1;
+}
+
+async function updateWithFiles(client: ApiClient, compose: Command, stack: string, options: Options): Promise<void> {
+  // This also refuses a stack that is not deployed.
+  const { warnings } = await client.get<UpdatesView>(pathOf(stack));
+  const request = { ...timingOf(options), ...(options.force && { force: true }) };
+  const { update: begun, ...result } = await (await import('./cli/files.ts')).updateFiles(
+    client,
+    compose,
+    options,
+    request,
+  );
+  printWarnings(result.warnings);
+  if (begun !== undefined || options.dryRun) printWarnings(warnings);
+  if (begun !== undefined) return await finish(client, stack, begun, ['completed'], options);
+  if (options.format === 'json') return print(JSON.stringify(result));
+  // An update starts no service that is stopped, and none that has ended.
+  for (const { task, action, fields } of result.steps)
+    print(
+      describeEdit(
+        task,
+        action === 'start' || (action === 'restart' && fields.length === 0) ? 'unchanged' : action,
+        fields,
+      ),
+    );
+  if (!options.dryRun) print(`stack ${stack} has these files, and no container had to be replaced`);
+}
+
 async function update(client: ApiClient, stack: string, services: string[], options: Options): Promise<void> {
-  expectCompanions(services, options);
   const { window, withData, retry, force, format } = options;
   const times = scheduleOf(options);
-  const path = `/v1/stacks/${encodeURIComponent(stack)}/updates`;
-  const timing = { monitorMs: options.monitor * 1000, waitTimeoutMs: options.waitTimeout * 1000 };
+  const [path, timing] = [pathOf(stack), timingOf(options)];
   if (options.status || times !== undefined) {
     const view = await (times === undefined
       ? client.get<UpdatesView>(path)
@@ -141,18 +198,14 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   const [begun] = view.items;
   if (begun === undefined) return;
   await warnOfChanges(client, { stack });
-  if (!options.detach) note('this goes on if you interrupt the command; --status shows it');
-  const result = options.detach ? begun : await follow(client, stack, path, begun);
-  if (format === 'json') print(JSON.stringify(result));
-  else for (const line of [...describeChanges(result), result.summary]) print(escapeLine(line));
-  const wanted = options.rollback ? ['rolled-back'] : ['completed', 'unchanged'];
-  if (!options.detach && !wanted.includes(result.state)) process.exitCode = 1;
+  await finish(client, stack, begun, options.rollback ? ['rolled-back'] : ['completed', 'unchanged'], options);
 }
 
 export function updateCommand(compose: Command, projectName: () => Promise<string>): void {
   const seconds = (least: number) => wholeSeconds(least, MAX_UPDATE_MS / 1000);
   const { monitorMs, waitTimeoutMs } = UPDATE_DEFAULTS;
-  const starting = ['monitor', 'waitTimeout', 'retry', 'force', 'schedule'];
+  const paths = (path: string, before: readonly string[] = []): string[] => collect(path, before);
+  const starting = ['monitor', 'waitTimeout', 'retry', 'force', 'schedule', 'files'];
   const command = compose
     .command('update [service...]')
     .description('update to the newest images of the tags; if that fails, roll all services back with their data')
@@ -160,6 +213,17 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
     .option('--wait-timeout <duration>', 'how long they may take to become healthy', seconds(1), waitTimeoutMs / 1000)
     .addOption(new Option('--retry', 'also try versions that have failed').conflicts('schedule'))
     .addOption(new Option('--force', 'also take an image that would no longer find its volumes').conflicts('schedule'))
+    .addOption(
+      new Option(
+        '--files',
+        "update to this folder's edited files, instead of to newer images of the same tags",
+      ).conflicts(['schedule', 'retry']),
+    )
+    .option('--dry-run', 'with --files: only print what would change')
+    .option('--build', 'with --files: build images even if they exist')
+    .option('--delete-files', 'with --files: deliver relative binds even if that deletes many files')
+    .option('--use-project <path>', "with --files: replace a bind's whole mount by the project's files", paths)
+    .option('--use-cluster <path>', "with --files: keep a bind's mount, and ignore its edits", paths)
     .option('-d, --detach', 'do not wait for the outcome')
     .option('--schedule <cron>', "do it at these times instead of now, such as '0 4 * * *'; off removes the schedule")
     .option('--timezone <zone>', 'of the schedule (default: UTC)')
@@ -173,9 +237,15 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
     .addOption(formatOption('table, or json'))
     .addHelpText(
       'after',
-      examples('task-org compose update', "task-org compose -p shop update --schedule '0 4 * * *'"),
+      examples(
+        'task-org compose update',
+        'task-org compose update --files',
+        "task-org compose -p shop update --schedule '0 4 * * *'",
+      ),
     );
-  clientAction(command, async (client, services: string[], options: Options) =>
-    update(client, await projectName(), services, options),
-  );
+  clientAction(command, async (client, services: string[], options: Options) => {
+    const stack = await projectName();
+    expectCompanions(services, options);
+    await (options.files ? updateWithFiles(client, compose, stack, options) : update(client, stack, services, options));
+  });
 }

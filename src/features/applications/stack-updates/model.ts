@@ -4,9 +4,18 @@ import type { ClusterState } from '#core/state/types.ts';
 import { ImagePins, ImageVersion } from '#model/image-pin.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
-import { STACK_LIMITS, StackName } from '#features/applications/compose/model.ts';
+import { TaskSpec } from '#model/task-spec.ts';
+import {
+  DeploymentId,
+  RevisionStep,
+  STACK_LIMITS,
+  StackName,
+  StackSource,
+} from '#features/applications/compose/model.ts';
 
 export const UPDATES_VERSION = 11;
+/** First records version in which an update can take new files. */
+export const EDITS_VERSION = 13;
 export const UPDATE_LIMITS = { history: 10, failedVersions: 100, attempts: 3, reasonLength: 1024 } as const;
 export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, windowMs: 3_600_000 } as const;
 
@@ -61,6 +70,34 @@ const ImageChange = Closed({
   builtAt: Whole(),
 });
 
+export const Commit = Closed({ id: Type.String({ pattern: '^[0-9a-f]{40,64}$' }), subject: Str(100) });
+export type Commit = Static<typeof Commit>;
+
+const TaskChange = Closed({
+  task: StackName,
+  /** It is empty for the owner of a group. */
+  service: Str(128),
+  /** `restart`: only the files of its group's volumes change. */
+  action: Type.Enum(['create', 'update', 'restart', 'remove']),
+  fields: Type.Array(Type.String()),
+  /** The task's revision before the update. */
+  revision: Whole(1),
+});
+
+/** A deployment that the update applies. Its specs are in `editedSpecs`. */
+const Edit = Closed({
+  id: DeploymentId,
+  source: StackSource,
+  revision: Type.Optional(RevisionStep),
+  /** The `definitionVersion` that it was planned on. */
+  basis: Str(32),
+  changes: Type.Array(TaskChange),
+  commit: Type.Optional(Commit),
+  /** The stack's source and its newest revision with files, before the edit. */
+  earlier: Closed({ source: StackSource, revision: Whole() }),
+});
+export type Edit = Static<typeof Edit>;
+
 const Backups = Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema }));
 
 const Update = Closed({
@@ -78,8 +115,12 @@ const Update = Closed({
   attempt: Whole(1),
   /** The tasks that have a backup policy only for this update. Since version 12. */
   lent: Type.Optional(Names),
-  /** The list is empty until the new images are recorded. */
+  /** The list is empty until the new images are recorded, and for an edit. */
   changes: Type.Array(ImageChange),
+  /** The next two fields exist since version 13. */
+  edit: Type.Optional(Edit),
+  /** An edit was skipped only because the stack was busy until the deadline. */
+  isPostponed: Type.Optional(Type.Literal(true)),
   applied: Type.Optional(
     Closed({
       index: Whole(),
@@ -130,6 +171,19 @@ export const updateSchedules = defineRecord({
   exported: true,
 });
 
+// The key of these two tables is `STACK:TASK`.
+/** The specs that an edit creates or changes, until its update ends. */
+export const editedSpecs = defineRecord({ prefix: 'stack-update-spec', schema: TaskSpec, since: EDITS_VERSION });
+/** The specs that the last edit changed or removed, for as long as it can be undone. */
+export const earlierSpecs = defineRecord({ prefix: 'stack-undo-spec', schema: TaskSpec, since: EDITS_VERSION });
+
+/** The tasks that the update changes, whether by new images or by an edit. */
+export const changedTasks = ({
+  edit,
+  changes,
+}: Update): readonly { readonly task: string; readonly service: string; readonly revision: number }[] =>
+  edit?.changes ?? changes;
+
 export const endedUpdates = (state: ClusterState, stack: string): readonly Update[] =>
   stackUpdates.get(state, stack)?.history ?? [];
 
@@ -140,6 +194,10 @@ export const UpdateView = Type.Object({
   startedAt: Type.Number({ description: 'epoch ms' }),
   isScheduled: Type.Boolean(),
   changes: Type.Array(Type.Pick(ImageChange, ['service', 'from', 'to'])),
+  edits: Type.Optional(
+    Type.Array(Type.Pick(TaskChange, ['service', 'action', 'fields']), { description: 'of new files' }),
+  ),
+  commit: Type.Optional(Commit),
   backups: Type.Array(Type.Object({ set: Type.String(), id: Type.String() }), { description: 'from before it' }),
 });
 export type UpdateView = Static<typeof UpdateView>;

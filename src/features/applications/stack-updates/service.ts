@@ -3,15 +3,23 @@ import type { ApiContext } from '#services/api/context.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
+import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { pausedUpdate } from './core/plan.ts';
-import { activeUpdates, hasWork, stackUpdates } from './model.ts';
+import { activeUpdates, changedTasks, hasWork, stackUpdates } from './model.ts';
+import { editRoutes } from './service/edit-routes.ts';
 import { updateRoutes } from './service/routes.ts';
 import { describeUpdate } from './core/text.ts';
 import { createVolumeCheck } from './service/volume-check.ts';
 
+export { whyWaiting } from './service/waiting.ts';
+
 const POLL_MS = 250;
 
-export function createStackUpdateService(ctx: FeatureContext, images: ImageService['operations']): FeatureService {
+export function createStackUpdateService(
+  ctx: FeatureContext,
+  images: ImageService['operations'],
+  transfers: VolumeTransfers,
+): FeatureService {
   const { peer } = ctx.driver;
   const closing = new AbortController();
   const { signal } = closing;
@@ -44,15 +52,18 @@ export function createStackUpdateService(ctx: FeatureContext, images: ImageServi
   }
 
   return {
-    routes: updateRoutes,
+    routes: (app, api) => {
+      updateRoutes(app, api);
+      editRoutes(app, api, transfers);
+    },
     onRequest: volumes.onRequest,
     views: { problemFields },
     preStart: async (replica, start) => {
       const { stack = '', name } = replica.spec;
       const awaited = (): string | undefined => {
-        const { state, applied, changes } = activeUpdates.get(peer.state(), stack) ?? {};
-        const isDelayed = (state === 'starting' || state === 'reverting') && applied?.delayed.includes(name);
-        return isDelayed ? changes?.[0]?.task : undefined;
+        const update = activeUpdates.get(peer.state(), stack);
+        const isClosed = update?.state === 'starting' || update?.state === 'reverting';
+        return isClosed && update.applied?.delayed.includes(name) ? changedTasks(update)[0]?.task : undefined;
       };
       const task = awaited();
       if (task === undefined) return replica;

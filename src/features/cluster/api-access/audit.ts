@@ -13,7 +13,7 @@ const RETRY_MS = 2000;
 
 const RESTORE_FILES = '/v1/volumes/:volume/restore-files';
 /** The page sends many dry runs to these, which would push the real changes out of the log. */
-const PREVIEWED = ['/v1/stacks/:name/files', RESTORE_FILES];
+const PREVIEWED = ['/v1/stacks/:name/files', '/v1/stacks/:name/updates/tasks', RESTORE_FILES];
 
 /** What the request's body adds to its URL. Undefined for a preview. The body may be invalid. */
 function subjectOf({ routeOptions: { url = '' }, body }: FastifyRequest): string | undefined {

@@ -1,6 +1,7 @@
 import type { FastifyRequest } from 'fastify';
 import { taskId } from '#model/ids.ts';
 import { isTag, repositoryOf } from '#model/image-reference.ts';
+import type { Permit } from '#services/api/context.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
 import { expectUnsharedTag, forbidden, isOwn, type Scope, stackOfName } from './scope.ts';
 import { checkSpecs, privilegeIn } from './scope-specs.ts';
@@ -48,19 +49,21 @@ function stackOfTask(scope: Scope, { params }: Request): string {
   return stack;
 }
 
-/** The handler passes its final specs to `request.permit`. */
-function deploy(scope: Scope, request: Request, stack: string): void {
+/** What a token of this scope may deploy in the stack. Throws forbidden if the stack is read-only for it. */
+export function permitOf(scope: Scope, stack: string): Permit {
   writable(scope, stack);
-  const checkValues = (values: Request['body']['values'] = []): void => {
+  return (specs, dataFrom = [], values = []) => {
     for (const { kind, name } of values)
       if (stackOfName(scope, name, '_') !== stack)
         throw forbidden(`${kind}s: the name ${name} is not reserved for stack ${stack}`, 'leave out its name key');
-  };
-  checkValues(request.body.values);
-  request.permit = (specs, dataFrom = [], values = []) => {
-    checkValues([...values]);
     checkSpecs(scope, stack, specs, dataFrom);
   };
+}
+
+/** The handler passes its final specs to `request.permit`. */
+function deploy(scope: Scope, request: Request, stack: string): void {
+  request.permit = permitOf(scope, stack);
+  request.permit([], [], request.body.values);
 }
 
 /** Ids take precedence over names, so a freely chosen one could stand in for another task. */
@@ -117,6 +120,7 @@ function ownStacks(scope: Scope, { body }: Request): void {
 const OPEN: RouteRule = {};
 const READ_STACK: RouteRule = { check: stackInPath };
 const CHANGE_STACK: RouteRule = { check: (scope, request) => writable(scope, stackInPath(scope, request)) };
+const DEPLOY_STACK: RouteRule = { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) };
 const READ_TASK: RouteRule = { check: stackOfTask };
 const CHANGE_TASK: RouteRule = { check: (scope, request) => writable(scope, stackOfTask(scope, request)) };
 const ownItems = (key: string): RouteRule => ({
@@ -143,12 +147,12 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name/imported-binds': READ_STACK,
   'GET /v1/stacks/:name/logs': READ_STACK,
   'GET /v1/stacks/:name/networks/:network': READ_STACK,
-  'PUT /v1/stacks/:name': { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) },
+  'PUT /v1/stacks/:name': DEPLOY_STACK,
   'GET /v1/stacks/:name/revisions': READ_STACK,
   // The files have values that a token could not reach in a stack that is read-only for it.
   'GET /v1/stacks/:name/files': CHANGE_STACK,
   'GET /v1/stacks/:name/project': CHANGE_STACK,
-  'PUT /v1/stacks/:name/files': { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) },
+  'PUT /v1/stacks/:name/files': DEPLOY_STACK,
   'DELETE /v1/stacks/:name': CHANGE_STACK,
   'POST /v1/stacks/:name/start': CHANGE_STACK,
   'POST /v1/stacks/:name/restart': CHANGE_STACK,
@@ -158,6 +162,8 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name/updates': READ_STACK,
   'POST /v1/stacks/:name/updates': { check: updateImages },
   'POST /v1/stacks/:name/updates/rollback': CHANGE_STACK,
+  'PUT /v1/stacks/:name/updates/tasks': DEPLOY_STACK,
+  'PUT /v1/stacks/:name/updates/files': DEPLOY_STACK,
   'POST /v1/stacks/:name/runs': {
     check: (scope, request) => [deploy(scope, request, stackInPath(scope, request)), ownRun(scope, request.body.id)],
   },
@@ -183,9 +189,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
 
   'GET /v1/mounts/projects/:project': READ_STACK,
   'GET /v1/mounts/projects/:project/tasks': READ_STACK,
-  'POST /v1/mounts/projects/:project': {
-    check: (scope, request) => deploy(scope, request, stackInPath(scope, request)),
-  },
+  'POST /v1/mounts/projects/:project': DEPLOY_STACK,
   'POST /v1/mounts/projects/:project/binds/:volume/preview': { check: changeBind },
   'POST /v1/mounts/projects/:project/binds/:volume/choice': { check: changeBind },
   'DELETE /v1/mounts/projects/:project': CHANGE_STACK,

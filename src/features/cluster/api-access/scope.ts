@@ -37,6 +37,7 @@ export const specsOf = ({ state }: Scope): TaskSpec[] =>
 export function stackOfName(scope: Scope, name: string, separator: '-' | '_'): string | undefined {
   const { state, lookups } = scope;
   const known = [
+    ...scope.stacks,
     ...lookups.stacks(state).keys(),
     ...[...state.tasks.values()].flatMap(({ spec }) => spec.stack ?? []),
     ...[...apiTokens.all(state).values()].flatMap(({ stacks = [] }) => stacks),

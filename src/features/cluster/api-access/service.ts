@@ -16,6 +16,8 @@ import { deviceRoutes, userRoutes } from './user-routes.ts';
 import { nodeName } from '#services/api/views.ts';
 
 export { isLocalRequest, principalOf } from './guard.ts';
+export type { StackLookups } from './scope.ts';
+export { permitOf } from './scope-routes.ts';
 
 export const loadClusterCa = () => import('./certificates.ts');
 

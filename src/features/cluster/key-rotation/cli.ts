@@ -17,6 +17,7 @@ interface Options {
 const ADVICE: Record<CredentialKind, string> = {
   'offsite-target': 'Change the storage credentials of off-site targets (task-org offsite update)',
   'tie-breaker': "Change the tie-breaker's credentials, and give it a new key (task-org cluster tie-breaker set)",
+  git: 'Replace the deploy keys, tokens and SOPS keys of repositories (task-org git set NAME --new-key)',
   registry: 'Change registry logins (task-org secret ls)',
   secret: 'Change secrets (task-org secret create --replace)',
   'stack-secret': "Change projects' secrets in their files, and run task-org compose up",

@@ -13,6 +13,7 @@ export const CredentialKind = Type.Enum([
   'api-token',
   'user',
   'tie-breaker',
+  'git',
 ]);
 export type CredentialKind = Static<typeof CredentialKind>;
 

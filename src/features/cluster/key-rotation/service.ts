@@ -18,6 +18,7 @@ import { certificates, ownCertificates } from '#features/network/https-domains/c
 import { accessDigest } from '#features/data/offsite/core.ts';
 import { targets } from '#features/data/offsite/model.ts';
 import { withRecoveryKey } from '#features/data/offsite/service.ts';
+import { repositories } from '#features/applications/git/model.ts';
 import { SECRET_TABLES } from '#features/applications/secrets/model.ts';
 import { encrypt } from '#features/applications/secrets/service.ts';
 import { webhooks } from '#features/monitoring/alerts/core.ts';
@@ -34,6 +35,7 @@ function outsideCredentials(state: ClusterState): RotationView['credentials'] {
   const found: Record<CredentialKind, Iterable<string>> = {
     'offsite-target': targets.all(state).keys(),
     'tie-breaker': [...tieBreakers.all(state).values()].map(({ url }) => url),
+    git: repositories.all(state).keys(),
     registry: secrets.flatMap(({ registry }) => registry ?? []),
     secret: secrets.flatMap(({ name, versionOf, registry }) => ((versionOf ?? registry) === undefined ? name : [])),
     'stack-secret': secrets.flatMap(({ versionOf }) => versionOf ?? []),

@@ -32,6 +32,13 @@ export const judgeRclone = (
     ? note('rclone', `${rclone?.problem ?? 'rclone is missing'}; it is needed for off-site backups`, remedy)
     : ok('rclone', `${rclone.path}, version ${rclone.version}`);
 
+/** `missing`: those of git and ssh that are not installed. Any machine may become the one that follows a repository. */
+export function judgeGit(missing: readonly string[], isUsed: boolean): Finding {
+  if (missing.length === 0) return ok('git', 'git and ssh are installed');
+  const detail = `${missing.join(' and ')} ${missing.length > 1 ? 'are' : 'is'} missing; task-org git needs both on every machine`;
+  return (isUsed ? warning : note)('git', detail, 'install the packages git and openssh-client');
+}
+
 /** From the engine's /version and /info. */
 export interface EngineFacts {
   readonly Version: string;

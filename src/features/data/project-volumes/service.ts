@@ -19,6 +19,12 @@ import { volumeRoutes } from './volume-routes.ts';
 export { SEED_PART } from './seed-files.ts';
 export { arrivals, liveHolder, type Move, planTransfer } from './transfer-plan.ts';
 
+/** Whether this machine's engine has containers that Docker Compose made for the project. */
+export async function isUnderDocker(project: string): Promise<boolean> {
+  const { askEngine, readProject } = await import('./local-engine.ts');
+  return Boolean((await askEngine(true, (docker) => readProject(docker, project, [])))?.containers.length);
+}
+
 type WithoutContext<F> = F extends (ctx: MountContext, ...args: infer A) => infer R ? (...args: A) => R : never;
 
 /** What a deployment needs to move volumes between tasks. */

@@ -23,4 +23,6 @@ export const ALERT_TYPES = [
   'update.paused',
   'capacity.short',
   'tie-breaker.failing',
+  'git.held',
+  'git.failing',
 ] as const;

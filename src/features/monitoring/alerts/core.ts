@@ -51,7 +51,8 @@ export const removeWebhook = defineCommand({
 
 /** Of the cluster's records version, so that peers of different releases keep the same alerts. */
 function countTypes(state: ClusterState): number {
-  if (clusterSupports(state, NEEDS_VERSION)) return ALERT_TYPES.length;
+  if (clusterSupports(state, 13)) return ALERT_TYPES.length;
+  if (clusterSupports(state, NEEDS_VERSION)) return ALERT_TYPES.indexOf('git.held');
   if (clusterSupports(state, 11)) return ALERT_TYPES.indexOf('capacity.short');
   if (clusterSupports(state, DOMAINS_VERSION)) return ALERT_TYPES.indexOf('reboot.stopped');
   return clusterSupports(state, BACKUP_CHECKS_VERSION)

@@ -32,7 +32,7 @@ import { Pinger } from './pinger.ts';
 import { webhookRoutes } from './routes.ts';
 import { openTarget } from './send.ts';
 import { serverOfUrl } from '#model/dependencies.ts';
-import { isBeingUpdated, updateAlerts } from './update-alerts.ts';
+import { gitAlerts, isBeingUpdated, updateAlerts } from './update-alerts.ts';
 import { FAULTS_VERSION } from '#model/machine-faults.ts';
 
 const CHECK_MS = 2000;
@@ -76,6 +76,7 @@ export function createWebhookService(ctx: FeatureContext, capacity: () => Promis
       ...rebootAlerts(rebootProblem),
       ...tieBreakerAlerts(tieBreaker),
       ...shortfalls.map(capacityAlert),
+      ...gitAlerts(peer.state(), clock.wall()),
       ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);

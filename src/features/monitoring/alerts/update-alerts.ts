@@ -1,4 +1,5 @@
 import type { ClusterState } from '#core/state/types.ts';
+import { gitProblems } from '#features/applications/git/core.ts';
 import { adviseAfter, describeUpdate, pausedUpdate } from '#features/applications/stack-updates/core.ts';
 import { activeUpdates, stackUpdates, type Update } from '#features/applications/stack-updates/model.ts';
 import { alert } from './conditions.ts';
@@ -28,9 +29,20 @@ export const updateAlerts = (state: ClusterState, sinceIndex: number, now: numbe
     const paused = pausedUpdate(state, stack);
     return history.flatMap((update) => {
       if (update === paused) return updateAlert('update.paused', stack, update);
-      const type = update.id > sinceIndex && now - update.changedAt < DUE_FOR_MS && TYPES[update.state];
+      const type =
+        !update.isPostponed && update.id > sinceIndex && now - update.changedAt < DUE_FOR_MS && TYPES[update.state];
       return type ? updateAlert(type, stack, update) : [];
     });
+  });
+
+/** A commit whose update has failed is left out, because the update has an alert. */
+export const gitAlerts = (state: ClusterState, now: number): Alert[] =>
+  gitProblems(state, now).flatMap(({ name, state: kind, problem, next, id }) => {
+    const subject = `${kind === 'unreachable' || kind === 'incomplete' ? 'repository' : 'stack'} ${name}`;
+    const text = `${subject}: ${problem}`.slice(0, WEBHOOK_LIMITS.messageLength - next.length - 8);
+    return kind === 'failed'
+      ? []
+      : alert(kind === 'held' ? 'git.held' : 'git.failing', name, `${text}. Next: ${next}`, id);
   });
 
 /** While a stack is being updated, the update's outcome is reported instead of each failing task. */

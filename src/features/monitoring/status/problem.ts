@@ -1,7 +1,17 @@
 import type { SlotView } from '#services/api/schemas.ts';
 
 export interface Problem {
-  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'image' | 'offsite' | 'domain' | 'update' | 'capacity';
+  readonly kind:
+    | 'cluster'
+    | 'machine'
+    | 'task'
+    | 'data'
+    | 'image'
+    | 'offsite'
+    | 'domain'
+    | 'update'
+    | 'capacity'
+    | 'git';
   readonly name: string;
   readonly problem: string;
   readonly next: string;

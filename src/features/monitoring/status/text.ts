@@ -133,6 +133,7 @@ export function problemsOf(
     ...items.filter((task) => !isQueued(task)).flatMap(taskProblems),
     ...items.filter(isQueued).flatMap(taskProblems),
     ...risks,
+    ...(tasks.gitProblems ?? []).map((one): Problem => ({ kind: 'git', ...one })),
     ...(capacity?.shortfalls ?? []).map(
       ({ problem, remedy }): Problem => ({ kind: 'capacity', name: '', problem, next: remedy }),
     ),

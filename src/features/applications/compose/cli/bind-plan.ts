@@ -41,7 +41,8 @@ export interface PlannedBind {
   readonly change?: (Summary & { readonly presentSeed: string }) | undefined;
 }
 
-export function describeDelivery(path: string, summary: Summary, isPlanOnly = false): string[] {
+/** `command` is the one that takes the user's choice. */
+export function describeDelivery(path: string, summary: Summary, isPlanOnly = false, command = 'up'): string[] {
   const { withheld, deleted, overwritten, conflicts } = summary;
   const list = (verb: string, { count, sizeBytes, paths }: FileList): string[] => {
     const names = [...paths.map((name) => name || path), ...(count > paths.length ? ['...'] : [])].join(', ');
@@ -59,7 +60,7 @@ export function describeDelivery(path: string, summary: Summary, isPlanOnly = fa
     `warning: ${path}: nothing is delivered, because ${REASONS[withheld]}`,
     ...list('conflicts in', conflicts),
     ...lists,
-    `${path}: run task-org up with ${deliver}, or with --use-cluster ${word} to keep the mount as it is`,
+    `${path}: run task-org ${command} with ${deliver}, or with --use-cluster ${word} to keep the mount as it is`,
   ];
 }
 
@@ -137,6 +138,7 @@ export async function planBinds(
     let choice = choices.get(source) ?? (flags.deleteFiles ? 'delete-files' : 'merge');
     const progress = setTimeout(show, QUIET_MS, [`${path}: comparing its files with the cluster's`]);
     let answer = await preview(choice).finally(() => clearTimeout(progress));
+    if (flags.ignoresTimes && answer?.change?.withheld === 'older') answer = await preview((choice = 'delete-files'));
     const { change } = answer ?? {};
     const wasLive = writable && (answer?.wasLive || isLiveSeed(change?.presentSeed));
     if (
@@ -159,7 +161,8 @@ export async function planBinds(
         answer = answer && (await preview(choice));
       }
     }
-    if (answer?.change) show(describeDelivery(path, answer.change, flags.dryRun));
+    if (answer?.change)
+      show(describeDelivery(path, answer.change, flags.dryRun, flags.isEdit ? 'compose update --files' : 'up'));
     const mayAsk =
       process.stdin.isTTY && !flags.dryRun && ['deletions', 'older'].includes(answer?.change?.withheld ?? '');
     if (mayAsk && /^y(es)?$/i.test(await ask(`Deliver ${path} anyway? [y/N] `))) {
@@ -184,6 +187,8 @@ export async function planBinds(
       ...binds.flatMap(({ choice, volume }) => (choice === 'use-cluster' ? volume : [])),
       ...holdings.flatMap(({ task, volume }) => (untouched.includes(task) ? volume : [])),
     ],
+    /** By volume: the present seeds of the binds that keep them. */
+    keptSeeds: kept,
     view: binds.flatMap(({ path, volume, change }) => (change ? { path, volume, ...change } : [])),
     withKeptSeeds: (task: unknown): unknown => {
       const { volumes } = (task ?? {}) as { readonly volumes?: readonly { name: string; seed?: string }[] };

@@ -48,7 +48,7 @@ export function captureProject(
   const all = unlessInvalid(() => loadProject({ ...options, services: [], profiles: ['*'] })) ?? project;
   const resources = { ...options.stored?.project.resources };
   const keep: ReadBytes = (path) => {
-    const value = values.get(path) ?? (options.stored ? undefined : regularFile(path));
+    const value = values.get(path) ?? (options.stored ? undefined : (options.readBytes ?? regularFile)(path));
     if (value !== undefined) resources[relative(directory, path)] = Buffer.from(value).toString('base64');
     return '';
   };

@@ -38,6 +38,12 @@ export interface UpFlags {
   readonly storage?: readonly string[];
   /** Set by `up`, the only command that imports the host paths which are declared as replicated. */
   readonly mayImport?: boolean;
+  /** Set for an update with new files. */
+  readonly isEdit?: boolean;
+  /** Takes the questions that would be asked at a terminal. They then count as answered with yes. */
+  readonly onQuestion?: (question: string) => void;
+  /** The files have the times of a checkout, which say nothing about their age. */
+  readonly ignoresTimes?: boolean;
   readonly bindsOn?: string;
   readonly replication?: 'sync' | 'none';
   readonly deleteFiles?: boolean;
@@ -51,7 +57,8 @@ export interface UpFlags {
 export const isStrict = ({ dryRun, check }: UpFlags): boolean => !dryRun || check === true;
 
 /** A dry run asks nothing. `--check` fails instead, as `up` does without a terminal. */
-export async function confirmUp(question: string, { dryRun, check, yes }: UpFlags): Promise<void> {
+export async function confirmUp(question: string, { dryRun, check, yes, onQuestion }: UpFlags): Promise<void> {
+  if (onQuestion !== undefined) return onQuestion(question);
   if (check && !yes) throw new TaskOrgError('refused', `up would ask: ${question}`, { hint: 'to agree, add --yes' });
   if (!dryRun) await confirm(question, yes);
 }

@@ -120,7 +120,9 @@ export async function prepare(
   const present = adopting ? [] : await deployedTasksOf(client, project.name);
   const deployed = remainingTasks(project, present, flags.removeOrphans);
   const fromCluster = stored && storedMounts(project, deployed, stored);
-  const mountPlan = fromCluster?.mounts ?? (await prepareMounts({ ...project, deployed }, services));
+  const { seeds = new Map<string, string>() } = options;
+  const mountPlan =
+    fromCluster?.mounts ?? (await prepareMounts({ ...project, deployed, seeds }, services, (one) => !seeds.has(one)));
   const whole = translateProject(project, mountPlan);
   expectBackedUp(whole, imports);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
@@ -135,7 +137,7 @@ export async function prepare(
   const skipsDependencies = selected.services.size < withDependencies.services.size;
   const values = new Map<string, Uint8Array | string | undefined>();
   const read = (path: string) =>
-    values.set(path, stored ? storedBytes(stored.project, path) : readBytes(path)).get(path);
+    values.set(path, stored ? storedBytes(stored.project, path) : (options.readBytes ?? readBytes)(path)).get(path);
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],
@@ -151,7 +153,7 @@ export async function prepare(
     removeOrphans: flags.removeOrphans === true,
     ...(flags.bindsOn !== undefined && { bindsOn: flags.bindsOn }),
   };
-  const isDeploying = adopting !== undefined || flags.mayImport === true;
+  const isDeploying = adopting !== undefined || flags.mayImport === true || flags.isEdit === true;
   const files = isDeploying
     ? captureProject(options, project, fromCluster?.plan ?? mountPlan, { values, replication })
     : undefined;

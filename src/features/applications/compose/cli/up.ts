@@ -87,6 +87,13 @@ export async function up(
           : 'no machine has its image either; build it from its sources, or docker load it on any machine',
       });
   };
+  const pointToUpdate = ({ steps }: Preview): void => {
+    const names = steps.flatMap(({ service, fields }) => (fields.includes('image') ? service : []));
+    if (names.length > 0 && wholePlan.holdings.some(({ isData }) => isData) && flags.dependenciesOf === undefined)
+      note(
+        `${names.join(', ')} gets another image. Unlike up, task-org compose update --files keeps clients out meanwhile, and takes the whole stack back with its data if that fails`,
+      );
+  };
   if (flags.dryRun) {
     const plan = await preview().catch((error: unknown) =>
       flags.check ? Promise.reject(error) : offlinePlan(error, project, draft),
@@ -104,6 +111,7 @@ export async function up(
     for (const line of describeImports(draft, imports, flags, plan.shares))
       (flags.format === 'json' ? note : print)(line);
     printSpace(plan);
+    pointToUpdate(plan);
     if (!flags.check) return;
     if (plan.blocked) throw new TaskOrgError('refused', 'up would refuse this plan');
     return expectDeployable(plan);
@@ -123,6 +131,7 @@ export async function up(
   if (plan.abandoned) printWarnings([plan.abandoned]);
   await expectDeployable(plan);
   printSpace(plan);
+  pointToUpdate(plan);
   const own = ownSteps(plan);
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
   // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.

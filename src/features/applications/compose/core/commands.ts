@@ -1,10 +1,10 @@
-import { Type } from 'typebox';
+import { type Static, Type } from 'typebox';
 import { adoptions } from '#core/state/adoptions.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { taskDesire, taskRemove, taskSubmit, taskUpdate } from '#core/state/apply-tasks.ts';
 import { addEvent, deleteDataSet, putTask } from '#core/state/change.ts';
 import { activeVolume, discardVolumesOf, IN_PLACE_VERSION } from '#core/state/replicated-volumes.ts';
-import type { Change } from '#core/state/types.ts';
+import type { Change, ClusterState } from '#core/state/types.ts';
 import { definitionVersion, EDITED_MEANWHILE } from '#core/state/definition-version.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
@@ -22,6 +22,7 @@ import { TaskSpec } from '#model/task-spec.ts';
 import { applyTransfer, Transfer, transferRefusal } from '#features/data/project-volumes/core.ts';
 import {
   DeploymentId,
+  RevisionStep,
   STACK_LIMITS,
   StackName,
   type StackRecord,
@@ -32,14 +33,7 @@ import {
   stagedParts,
 } from '../model.ts';
 import { AdoptionStep, adoptionRefusal, applyAdoption } from './adoption.ts';
-import {
-  addRevision,
-  closeRevision,
-  dropRevisions,
-  presentRevision,
-  RevisionStep,
-  revisionRefusal,
-} from './revisions.ts';
+import { addRevision, closeRevision, dropRevisions, presentRevision, revisionRefusal } from './revisions.ts';
 import { enforcesNetworks } from './stack-networks.ts';
 import { type Deployment, type PlanStep, planDeployment } from './plan.ts';
 
@@ -66,27 +60,53 @@ const expiredParts = ({ state, at }: Change): string[] =>
     .map(([key]) => key)
     .sort();
 
+export const DeployBody = Closed({
+  name: StackName,
+  id: DeploymentId,
+  source: StackSource,
+  parts: PartNumber,
+  specs: StackSpecs,
+  recreate: Type.Boolean(),
+  remove: Type.Array(StackName, { maxItems: STACK_LIMITS.services }),
+  transfer: Type.Optional(Transfer),
+  noDeps: Type.Optional(Type.Literal(true)),
+  graceMs: Type.Optional(TaskSpec.properties.stopGraceMs),
+  keepStopped: Type.Optional(Type.Array(StackName, { maxItems: STACK_LIMITS.services })),
+  /** Refused unless this is the `definitionVersion` of the stack's tasks. */
+  basis: Type.Optional(Str(32)),
+  adoption: Type.Optional(AdoptionStep),
+  /** Since version 11. */
+  revision: Type.Optional(RevisionStep),
+});
+export type DeployBody = Static<typeof DeployBody>;
+
+const partKeysOf = ({ id, parts }: DeployBody): string[] => Array.from({ length: parts }, (_, part) => `${id}.${part}`);
+
+/** Returns the plan of a deployment with its staged parts, or why `deployStack` would refuse it. */
+export function checkDeployment(state: ClusterState, body: DeployBody) {
+  const { name, transfer } = body;
+  if (body.basis !== undefined && body.basis !== definitionVersion(stackTasks(state, name)))
+    return refused('stale', EDITED_MEANWHILE);
+  const parts = partKeysOf(body).flatMap((key) => stagedParts.get(state, key) ?? []);
+  if (parts.length < body.parts) return refused('stale', 'a part of the deployment was lost; deploy again');
+  const refusal =
+    revisionRefusal(state, name, body.revision) ??
+    adoptionRefusal(state, name, body.adoption) ??
+    (transfer && transferRefusal(state, transfer));
+  if (refusal !== undefined) return refusal;
+  const specs = [...parts.flatMap((part) => part.specs), ...body.specs];
+  const plan = planDeployment(state, { ...body, holders: transfer?.basis.map(({ task }) => task), specs });
+  return plan.ok ? { ...plan, specs } : plan;
+}
+
+export function dropStagedParts(change: Change, body: DeployBody): void {
+  for (const key of [...partKeysOf(body), ...expiredParts(change)]) stagedParts.delete(change, key);
+}
+
 export const deployStack = defineCommand({
   name: 'stack.deploy',
   since: 8,
-  schema: Closed({
-    name: StackName,
-    id: DeploymentId,
-    source: StackSource,
-    parts: PartNumber,
-    specs: StackSpecs,
-    recreate: Type.Boolean(),
-    remove: Type.Array(StackName, { maxItems: STACK_LIMITS.services }),
-    transfer: Type.Optional(Transfer),
-    noDeps: Type.Optional(Type.Literal(true)),
-    graceMs: Type.Optional(TaskSpec.properties.stopGraceMs),
-    keepStopped: Type.Optional(Type.Array(StackName, { maxItems: STACK_LIMITS.services })),
-    /** Refused unless this is the `definitionVersion` of the stack's tasks. */
-    basis: Type.Optional(Str(32)),
-    adoption: Type.Optional(AdoptionStep),
-    /** Since version 11. */
-    revision: Type.Optional(RevisionStep),
-  }),
+  schema: DeployBody,
   begins: (state, { name: stack, id, adoption }) => {
     if (stacks.get(state, stack)?.deployment === id) return undefined;
     return adoption?.step === 'copy' ? { kind: 'adopt', stack, driver: adoption.node } : { kind: 'rollout', stack };
@@ -95,23 +115,12 @@ export const deployStack = defineCommand({
     const { name, id, source, transfer, keepStopped, adoption } = body;
     const before = stacks.get(change.state, name);
     if (before?.deployment === id) return OK;
-    if (body.basis !== undefined && body.basis !== definitionVersion(stackTasks(change.state, name)))
-      return refused('stale', EDITED_MEANWHILE);
-    const keys = Array.from({ length: body.parts }, (_, part) => `${id}.${part}`);
-    const parts = keys.flatMap((key) => stagedParts.get(change.state, key) ?? []);
-    if (parts.length < keys.length) return refused('stale', 'a part of the deployment was lost; deploy again');
-    const refusal =
-      revisionRefusal(change.state, name, body.revision) ??
-      adoptionRefusal(change.state, name, adoption) ??
-      (transfer && transferRefusal(change.state, transfer));
-    if (refusal !== undefined) return refusal;
-    const specs = [...parts.flatMap((part) => part.specs), ...body.specs];
-    const plan = planDeployment(change.state, { ...body, holders: transfer?.basis.map(({ task }) => task), specs });
+    const plan = checkDeployment(change.state, body);
     if (!plan.ok) return plan;
-    for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
+    dropStagedParts(change, body);
     closeRevision(change, name);
     if (transfer !== undefined) applyTransfer(change, transfer);
-    if (adoption !== undefined) applyAdoption(change, name, adoption, specs);
+    if (adoption !== undefined) applyAdoption(change, name, adoption, plan.specs);
     const enforces = enforcesNetworks(change.state, name);
     const keepFiles = !body.recreate && clusterSupports(change.state, 9);
     for (const step of plan.steps) {
@@ -251,6 +260,7 @@ export const removeStack = defineCommand({
 /**
  * The commands that deploy a stack, to be proposed in order. Pure, so a leader controller can return them. `id` names this
  * deployment in the whole cluster: it is applied once `stacks.get(state, name).deployment` equals it, and repeating it is harmless.
+ * `last` makes the final command, for a feature that applies the deployment as part of its own.
  */
 export function deploymentCommands(
   meta: CommandMeta,
@@ -262,6 +272,7 @@ export function deploymentCommands(
     readonly adoption?: AdoptionStep | undefined;
     readonly revision?: RevisionStep | undefined;
   },
+  last = (body: DeployBody): Command => deployStack.create(meta, body),
 ): Command[] {
   const { name, id, recreate = false, transfer, keepStopped = [], noDeps, graceMs, basis, adoption } = deployment;
   const head = {
@@ -297,6 +308,6 @@ export function deploymentCommands(
   reserveBytes(head);
   return [
     ...staged.map((batch, part) => stagePart.create(meta, { id, part, specs: batch })),
-    deployStack.create(meta, { ...head, parts: staged.length, specs }),
+    last({ ...head, parts: staged.length, specs }),
   ];
 }

@@ -87,7 +87,7 @@ function checkFeatures(state: ClusterState, steps: readonly PlanStep[]): Refusal
       after.tasks.delete(task.id);
       after.taskNames.delete(spec.name);
     } else if (action === 'create' || action === 'update') {
-      const record = { ...UNSAVED, id: taskId(`stack-plan.${i}`), ...task, spec };
+      const record = { ...draftTask(spec, task), ...(!task && { id: taskId(`stack-plan.${i}`) }) };
       after.tasks.set(record.id, record);
       after.taskNames.set(spec.name, record.id);
       changed.push(record);
@@ -100,7 +100,9 @@ function checkFeatures(state: ClusterState, steps: readonly PlanStep[]): Refusal
   return undefined;
 }
 
-const UNSAVED = {
+/** A task's record with a spec that is not stored yet. */
+export const draftTask = (spec: TaskSpec, task: TaskRecord | undefined): TaskRecord => ({
+  id: taskId('stack-plan'),
   specVersion: 1,
   desired: 'running',
   acceptedAt: wallMs(0),
@@ -108,7 +110,9 @@ const UNSAVED = {
   submittedBy: nodeId('plan'),
   slots: [],
   decisions: [],
-} as const;
+  ...task,
+  spec,
+});
 
 function planService(
   state: ClusterState,

@@ -5,7 +5,16 @@ import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { ImagePins } from '#model/image-pin.ts';
 import { Bytes, Closed, Str, Whole } from '#model/record-schemas.ts';
-import { STACK_LIMITS, StackName, stacks, stackTasks } from '../model.ts';
+import {
+  AUTHORED,
+  FilesId,
+  FilesRef,
+  type RevisionStep,
+  STACK_LIMITS,
+  StackName,
+  stacks,
+  stackTasks,
+} from '../model.ts';
 
 // Stores a stack's last revisions with their encrypted files. Staged parts take effect once a revision names them.
 
@@ -14,11 +23,6 @@ export const REVISIONS_VERSION = 11;
 const REMOVED_STACKS_KEPT = 50;
 /** A revision keeps at most this many image pins, so that its record fits in a command. */
 const MAX_PINS = 48;
-
-const FilesId = Type.String({ pattern: '^[0-9a-f]{32}$' });
-const FilesRef = Closed({ id: FilesId, parts: Whole(1, 64) });
-export type FilesRef = Static<typeof FilesRef>;
-const AUTHORED = { by: Str(128), origin: Type.Enum(['cli', 'page', 'api']), files: Type.Optional(FilesRef) };
 
 export const RevisionRecord = Closed({
   ...AUTHORED,
@@ -32,14 +36,6 @@ export const RevisionRecord = Closed({
 });
 export type RevisionRecord = Static<typeof RevisionRecord>;
 
-/** This is a field of `stack.deploy`. The stack must have the revision `basis`, or must not exist if that is null. */
-export const RevisionStep = Closed({
-  ...AUTHORED,
-  basis: Type.Optional(Type.Union([Whole(), Type.Null()])),
-  isPartial: Type.Optional(Type.Literal(true)),
-});
-export type RevisionStep = Static<typeof RevisionStep>;
-
 const STORED = { since: REVISIONS_VERSION, exported: true };
 /** The key is `STACK.REVISION`. */
 export const revisions = defineRecord({ prefix: 'stack-revision', schema: RevisionRecord, ...STORED });
@@ -49,6 +45,9 @@ export const fileParts = defineRecord({
   schema: Closed({ at: Whole(), data: Bytes }),
   ...STORED,
 });
+
+/** By stack: the files of a deployment that has been accepted and will be applied later. Their parts do not expire. */
+export const reservedFiles = defineRecord({ prefix: 'stack-files-reserved', schema: FilesRef, since: 13 });
 
 const keyOf = ({ stack, revision }: RevisionRecord): string => `${stack}.${revision}`;
 export const partKeys = (files: FilesRef | undefined): string[] =>
@@ -79,7 +78,8 @@ export function revisionRefusal(
 /** Deletes the revisions, their parts, and parts that were staged too long ago. Returns the number that stay staged. */
 function prune(change: Change, dropped: readonly RevisionRecord[]): number {
   for (const one of dropped) revisions.delete(change, keyOf(one));
-  const used = new Set([...revisions.all(change.state).values()].flatMap(({ files }) => partKeys(files)));
+  const named = [...revisions.all(change.state).values()].map(({ files }) => files);
+  const used = new Set([...named, ...reservedFiles.all(change.state).values()].flatMap(partKeys));
   const released = dropped.flatMap(({ files }) => partKeys(files));
   for (const [key, { at }] of [...fileParts.all(change.state)])
     if (!used.has(key) && (released.includes(key) || Math.abs(change.at - at) > STACK_LIMITS.stagedMs))

@@ -22,6 +22,10 @@ export interface LoadOptions {
   readonly cwd: string;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly readFile: ReadFile;
+  /** Reads the files of secrets and configs, in place of the file system. */
+  readonly readBytes?: (path: string) => Uint8Array | undefined;
+  /** By volume: the binds that keep these seeds, and whose directories are not read. */
+  readonly seeds?: ReadonlyMap<string, string>;
   readonly files?: readonly string[] | undefined;
   readonly name?: string | undefined;
   readonly directory?: string | undefined;
@@ -108,6 +112,15 @@ export function loadProject(options: LoadOptions): Project {
   checkMountKinds({ allServices, diagnostics });
   diagnostics.throwErrors();
   return { ...located, model, services, allServices, relativePaths, sources, storage, hostPaths, diagnostics };
+}
+
+/** The services to name, so that those which were deployed by name or in another profile are updated too. Empty if there are none. */
+export function servicesToUpdate(options: LoadOptions, deployed: readonly { readonly service?: string }[]): string[] {
+  const { services, allServices } = loadProject(options);
+  const others = deployed.flatMap(({ service = '' }) =>
+    allServices.has(service) && !services.has(service) ? service : [],
+  );
+  return others.length === 0 ? [] : [...services.keys(), ...others];
 }
 
 /** Needs no file if the name is given, and otherwise reads only `name`, so that `down` works on a project with mistakes. */

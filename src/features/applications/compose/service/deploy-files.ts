@@ -11,10 +11,10 @@ import { presentRevision, REVISIONS_VERSION, type RevisionRecord } from '../core
 import { stackNetwork } from '../core/stack-networks.ts';
 import type { DeployFiles, StoredProject } from '../files-schemas.ts';
 import { stacks, stackTasks } from '../model.ts';
-import type { ComposeText, DeployRequest, FilesDeployed } from '../schemas.ts';
+import type { ComposeText, DeployRequest, DeployView, FilesDeployed } from '../schemas.ts';
 import { withShareVerdicts } from '../translate/shares.ts';
 import type { composeReaders } from '../worker.ts';
-import { deploy } from './deploy.ts';
+import { deploy, type Handover } from './deploy.ts';
 import { type Author, deployedFacts, findStored, seedsOf } from './stored-files.ts';
 
 // Deploys Compose files that come without a folder.
@@ -26,6 +26,7 @@ export interface FilesContext {
   readonly volumes: VolumeTransfers;
   readonly author: Author;
   readonly signal: AbortSignal;
+  readonly handover?: Handover;
 }
 
 /** A pasted project gets a directory that does not exist, and that differs from every path in its files. */
@@ -75,6 +76,18 @@ export async function deployFiles(ctx: FilesContext, name: string, body: DeployF
   return await deployStored({ ...ctx, api: { ...api, images } }, name, stored, request, { basis, isRollback });
 }
 
+/** Deploys a project that a client has translated. Only the services in `followTags` get another image under the same tag. */
+export function deployEdit(
+  { api, volumes, author, handover }: FilesContext,
+  name: string,
+  { id, basis, ...request }: DeployRequest & { readonly id?: string; readonly basis?: number },
+): Promise<DeployView> {
+  const resolve: ApiContext['images']['resolve'] = (spec, before) =>
+    (request.followTags?.includes(spec.service ?? '') ? api.images : keepingImages(api, [])).resolve(spec, before);
+  const revision = { author, isPartial: request.isPartial, ...(basis !== undefined && { basis }) };
+  return deploy({ ...api, images: { resolve } }, name, { ...request, ...(id && { id }), revision, handover }, volumes);
+}
+
 /** Serves `POST /stacks`, which acts like `up` in a folder with these files. */
 export async function deployText(ctx: FilesContext, body: ComposeText): Promise<FilesDeployed> {
   const { compose, env, name: _, profiles = [], replication, ...options } = body;
@@ -118,7 +131,7 @@ function otherFiles(
 }
 
 async function deployStored(
-  { api, volumes, author, signal }: FilesContext,
+  { api, volumes, author, signal, handover }: FilesContext,
   name: string,
   stored: StoredProject,
   options: Omit<DeployRequest, 'tasks'>,
@@ -149,7 +162,7 @@ async function deployStored(
   if (basis.basis !== undefined && !clusterSupports(state, REVISIONS_VERSION))
     warnings.push('the files are kept only once all machines are upgraded');
   const documents = stack.tasks.map(({ document }) => document);
-  const request = { ...options, tasks: documents, services, values, project, hasAdoptionChoices: true };
+  const request = { ...options, tasks: documents, services, values, project, hasAdoptionChoices: true, handover };
   const before = presentRevision(state, name);
   const result = await deploy(api, name, { ...request, revision: { author, ...basis } }, volumes, async () => {
     for (const seed of emptySeeds) await volumes.storeEmptySeed(seed, signal);

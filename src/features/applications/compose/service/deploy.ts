@@ -20,7 +20,7 @@ import type { VolumeTransfers } from '#features/data/project-volumes/service.ts'
 import { sameReplicas } from '#features/applications/rolling-updates/model.ts';
 import { checkAllowed, missingGrantsOf } from '#features/applications/secrets/service.ts';
 import { adoptionRefusal } from '../core/adoption.ts';
-import { deploymentCommands } from '../core/commands.ts';
+import { type DeployBody, deploymentCommands } from '../core/commands.ts';
 import {
   expectNoOneOffInterrupted,
   keepDeployed,
@@ -45,7 +45,16 @@ import { resolveSpecs, storeValues } from './specs.ts';
 import { planRevision, type RevisionRequest } from './stored-files.ts';
 import { socketWarnings } from '#model/task-socket-view.ts';
 
+/** How another feature commits a deployment. */
+export interface Handover {
+  /** Makes the command that takes the place of `stack.deploy`. */
+  readonly command: (deployment: DeployBody) => Command;
+  /** That command leaves the deployment to an update. Nothing is stopped here, and what an update cannot undo is refused. */
+  readonly isGuarded: boolean;
+}
+
 interface Request extends DeployRequest {
+  readonly handover?: Handover | undefined;
   readonly id?: string;
   /** The `definitionVersion` that the stack must still have. */
   readonly basis?: string;
@@ -119,6 +128,12 @@ export async function deploy(
       `stack ${name} was not changed: ${plan.reason}`,
     );
   expectNoOneOffInterrupted(peer.state(), plan.steps);
+  const { command: last, isGuarded } = request.handover ?? {};
+  const irreversible = whyIrreversible(plan.steps, regrouping, request);
+  if (isGuarded && irreversible !== undefined && !request.dryRun)
+    throw new TaskOrgError('refused', `stack ${name} was not changed: ${irreversible}, which an update cannot undo`, {
+      hint: 'deploy that part of the edit by itself with task-org up',
+    });
   for (const { action, spec } of plan.steps) if (action === 'create') expectNoForeignData(peer.state(), name, spec);
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
@@ -144,18 +159,22 @@ export async function deploy(
     const id = request.id ?? Buffer.from(api.random.bytes(16)).toString('base64url');
     const { replacement } = request;
     const commands = (transfer?: Transfer) =>
-      deploymentCommands(metaOf(api), {
-        ...deployment,
-        id,
-        source: request.source ?? 'API',
-        transfer,
-        basis: request.basis,
-        adoption: request.adoption,
-        revision: revision.step,
-      }).map((command, i, all) =>
+      deploymentCommands(
+        metaOf(api),
+        {
+          ...deployment,
+          id,
+          source: request.source ?? 'API',
+          transfer,
+          basis: request.basis,
+          adoption: request.adoption,
+          revision: revision.step,
+        },
+        last,
+      ).map((command, i, all) =>
         replacement && i === all.length - 1 ? { ...command, commits: [replacement] } : command,
       );
-    const removed = before.filter(({ spec }) => remove.includes(spec.name));
+    const removed = isGuarded ? [] : before.filter(({ spec }) => remove.includes(spec.name));
     warnings.push(...(await commitDeployment(api, volumes, { stack: name, removed, regrouping }, commands)));
   }
   if (!request.dryRun) await applyChoices(api, hostPaths);
@@ -181,9 +200,21 @@ export async function deploy(
     warnings,
     ...needs,
     ...(blocked && { blocked }),
+    ...(request.dryRun && irreversible && { irreversible }),
     ...(shares.length > 0 && { shares }),
     ...(space.length > 0 && { space }),
   };
+}
+
+/** Names a change of where data is kept. A backup from before such a change does not fit the tasks after it. */
+function whyIrreversible(steps: readonly PlanStep[], regrouping: Regrouping | undefined, { bindsOn }: Request) {
+  const [move] = regrouping?.moves ?? [];
+  if (move !== undefined) return `data moves from ${move.from} to ${move.to}`;
+  if (bindsOn !== undefined) return `services move to the files of ${bindsOn}`;
+  const converted = steps.find(({ task, spec }) => task && !task.spec.replication !== !spec.replication);
+  return (
+    converted && `the replication of ${converted.spec.name} is turned ${converted.spec.replication ? 'on' : 'off'}`
+  );
 }
 
 /** A volume that exists receives only the files that have changed, so its upload does not count. */

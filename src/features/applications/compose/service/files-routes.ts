@@ -18,13 +18,21 @@ const querystring = fields({
   revision: Type.Optional(Type.Integer({ minimum: 1, description: 'by default the newest that has files' })),
 });
 
-export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
-  const contextOf = (request: FastifyRequest, reply: FastifyReply, origin?: Author['origin']): FilesContext => ({
+export const filesContexts =
+  (api: ApiContext, volumes: VolumeTransfers) =>
+  (request: FastifyRequest, reply: FastifyReply, origin?: Author['origin']): FilesContext => ({
     api: { ...api, permit: request.permit },
     volumes,
     author: authorOf(request, origin),
     signal: whileWaited(reply),
   });
+
+/** Files that come without a token were edited in the page. */
+export const editorOf = (request: FastifyRequest): Author['origin'] =>
+  principalOf(request).kind === 'token' ? 'api' : 'page';
+
+export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
+  const contextOf = filesContexts(api, volumes);
   // The files are served even without a master, because they are needed most when machines are lost.
   const expectStored = async (name: string, revision: number | undefined): Promise<StoredRevision> => {
     await api.driver.readCurrent();
@@ -84,10 +92,7 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
         body: DeployFiles,
       },
     ),
-    (request, reply) => {
-      const origin = principalOf(request).kind === 'token' ? 'api' : 'page';
-      return deployFiles(contextOf(request, reply, origin), request.params.name, request.body);
-    },
+    (request, reply) => deployFiles(contextOf(request, reply, editorOf(request)), request.params.name, request.body),
   );
   app.post(
     '/stacks',

@@ -11,17 +11,15 @@ import { type ApiContext, metaOf } from '#services/api/context.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
 import { isLiveSeed } from '#features/data/project-volumes/document.ts';
 import {
-  type FilesRef,
   fileParts,
   presentRevision,
   REVISIONS_VERSION,
   type RevisionRecord,
-  type RevisionStep,
   revisionsOf,
   stageFiles,
 } from '../core/revisions.ts';
 import { isKeepable, type StoredProject, TOO_LARGE } from '../files-schemas.ts';
-import { stackTasks } from '../model.ts';
+import { type FilesRef, type RevisionStep, stackTasks } from '../model.ts';
 import { openProject, sealProject } from '../sealed-project.ts';
 
 export type Author = Pick<RevisionStep, 'by' | 'origin'>;

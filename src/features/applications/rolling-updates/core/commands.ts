@@ -169,10 +169,14 @@ export function revertedSpec(now: TaskSpec, { replication: _, ...old }: TaskSpec
     : spec;
 }
 
+/** Keeps a later rollback from choosing the present revision. Call it just before the task returns to an earlier spec. */
+export const markRevisionFailed = (change: Change, task: TaskRecord, why: string): void =>
+  putTask(change, task, withStatus(task, 'failed', why));
+
 /** Marks the present revision as failed, and returns to earlier versions of its image. */
 export function revertImage(change: Change, task: TaskRecord, imagePins: ImagePin[], why: string): void {
   const spec = { ...task.spec, imagePins };
-  if (replacesImage(task.spec, spec)) putTask(change, task, withStatus(task, 'failed', why));
+  if (replacesImage(task.spec, spec)) markRevisionFailed(change, task, why);
   update(change, task, spec);
 }
 

@@ -11,11 +11,23 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { Closed, Null, Whole } from '#model/record-schemas.ts';
-import type { TaskRecord } from '#model/records.ts';
-import { removeStack } from '#features/applications/compose/core.ts';
-import { STACK_LIMITS, StackName } from '#features/applications/compose/model.ts';
+import { isActive, type TaskRecord } from '#model/records.ts';
+import {
+  checkDeployment,
+  DeployBody,
+  deployStack,
+  dropStagedParts,
+  removeStack,
+} from '#features/applications/compose/core.ts';
+import { STACK_LIMITS, StackName, stacks } from '#features/applications/compose/model.ts';
 import {
   activeUpdates,
+  Commit,
+  EDITS_VERSION,
+  type Edit,
+  earlierSpecs,
+  editedSpecs,
+  endedUpdates,
   Reason,
   StoredSchedule,
   stackUpdates,
@@ -26,21 +38,29 @@ import {
   updateSchedules,
   isAt,
 } from '../model.ts';
+import { ApplyStep, applyVersions } from './apply.ts';
+import {
+  changesContainers,
+  editedTasks,
+  removedWithData,
+  replaceSpecs,
+  specsIn,
+  stageEdit,
+  whyNotUndoable,
+} from './edits.ts';
 import { lendPolicies } from './lent-policies.ts';
-import { pausedUpdate, reversibleUpdate, servicesOf, stackVersion, tasksNamed, whyNotRestorable } from './plan.ts';
+import {
+  isStopped,
+  pausedUpdate,
+  reversibleUpdate,
+  servicesOf,
+  stackVersion,
+  tasksNamed,
+  whyNotRestorable,
+} from './plan.ts';
 import { dataElsewhere } from './reach.ts';
 import { adviseOnElsewhere } from './text.ts';
-import {
-  ApplyStep,
-  applyImages,
-  FailStep,
-  fail,
-  holdOtherVersions,
-  markFailed,
-  PulledStep,
-  revert,
-  save,
-} from './transitions.ts';
+import { FailStep, fail, holdOtherVersions, markFailed, PulledStep, revert, save } from './transitions.ts';
 
 const UNDER_WAY = refused('refused', 'an update of it is under way; follow it with --status');
 
@@ -52,9 +72,16 @@ export const claimOf = (stack: string, elsewhere: readonly TaskRecord[] = []): C
   tasks: elsewhere.map(({ id }) => id),
 });
 
-function begin(change: Change, stack: string, request: UpdateRequest, windowEnd?: number): ApplyResult {
+/** `stage` runs once the update is accepted, and returns its edit. */
+function begin(
+  change: Change,
+  stack: string,
+  request: UpdateRequest,
+  windowEnd?: number,
+  stage?: () => Edit,
+): ApplyResult {
   const { state, at } = change;
-  if (servicesOf(state, stack).length === 0) return refused('not_found', `no stack ${stack}`);
+  if (stage === undefined && servicesOf(state, stack).length === 0) return refused('not_found', `no stack ${stack}`);
   if (activeUpdates.get(state, stack) !== undefined) return UNDER_WAY;
   const obstacle = whyNotRunnable(state, stack);
   if (obstacle !== undefined) return refused('refused', obstacle);
@@ -71,6 +98,7 @@ function begin(change: Change, stack: string, request: UpdateRequest, windowEnd?
     deadline: windowEnd ?? at + request.waitTimeoutMs,
     attempt: 1,
     changes: [],
+    ...(stage && { edit: stage() }),
   });
 }
 
@@ -79,6 +107,44 @@ export const beginUpdate = defineCommand({
   since,
   schema: Closed({ stack: StackName, request: UpdateRequest }),
   apply: (change, { stack, request }) => begin(change, stack, request),
+});
+
+/** Begins an update with new files. A deployment that changes no container is applied at once instead. */
+export const beginEdit = defineCommand({
+  name: 'stack-update.edit',
+  since: EDITS_VERSION,
+  schema: Closed({
+    deployment: DeployBody,
+    request: UpdateRequest,
+    commit: Type.Optional(Commit),
+    /** The update does not stop the stack after this time, and takes turns with scheduled updates. */
+    windowEnd: Type.Optional(Whole()),
+  }),
+  begins: (state, { deployment }, by) =>
+    activeUpdates.get(state, deployment.name) ? undefined : deployStack.begins?.(state, deployment, by),
+  apply: (change, { deployment, request, commit, windowEnd }) => {
+    const { state } = change;
+    const { name: stack, id } = deployment;
+    const active = activeUpdates.get(state, stack);
+    const isRepeat = [active, ...endedUpdates(state, stack)].some((one) => one?.edit?.id === id);
+    if (isRepeat || stacks.get(state, stack)?.deployment === id) return OK;
+    if (active !== undefined) return UNDER_WAY;
+    const plan = checkDeployment(state, deployment);
+    if (!plan.ok) return plan;
+    if (!plan.steps.some(changesContainers)) {
+      const idle = servicesOf(state, stack).filter((task) => !isActive(task));
+      return deployStack.apply(change, { ...deployment, keepStopped: idle.map(({ spec }) => spec.name) });
+    }
+    if (isStopped(state, stack))
+      return refused(
+        'refused',
+        `it is stopped, so the new files cannot be tested; run task-org compose -p ${stack} start first`,
+      );
+    return begin(change, stack, request, windowEnd, () => {
+      dropStagedParts(change, deployment);
+      return { ...stageEdit(change, deployment, plan.steps), ...(commit && { commit }) };
+    });
+  },
 });
 
 export const rollBackUpdate = defineCommand({
@@ -96,7 +162,9 @@ export const rollBackUpdate = defineCommand({
           ? (whyNotRunnable(change.state, stack) ?? 'it is down; run task-org up first')
           : 'it has no update to undo, or was changed since; task-org rollback TASK returns one service',
       );
-    const obstacle = withData ? whyNotRestorable(change.state, update.applied) : undefined;
+    const obstacle =
+      (update.edit && whyNotUndoable(change.state, stack, update.edit)) ??
+      (withData ? whyNotRestorable(change.state, update.applied) : undefined);
     if (obstacle !== undefined) return refused('refused', obstacle);
     const { elsewhere, backups } = update.applied;
     if (withData && elsewhere && backups.length === 0)
@@ -108,7 +176,7 @@ export const rollBackUpdate = defineCommand({
     const rollback = { withData: withData && !update.applied.isRolling, isRetried: false };
     const applied = { ...update.applied, version: stackVersion(change.state, stack) };
     const owners = withData ? backups.flatMap(({ set }) => ownerOf(change.state, set)?.task ?? []) : [];
-    const lent = lendPolicies(change, [...new Set(owners)]);
+    const lent = [...lendPolicies(change, [...new Set(owners)]), ...removedWithData(change.state, stack)];
     return save(change, stack, {
       ...update,
       ...(lent.length > 0 && { lent }),
@@ -163,6 +231,8 @@ const Step = Type.Union([
   // The steps `lend` and `back-up` exist since version 12.
   Closed({ action: Type.Literal('lend') }),
   Closed({ action: Type.Literal('back-up'), newBackup: Type.Enum(['due', 'taken']) }),
+  // This step exists since version 13.
+  Closed({ action: Type.Literal('postpone'), reason: Reason }),
   Closed({ action: Type.Literal('end'), state: UpdateState, reason: Reason }),
 ]);
 export type Step = Static<typeof Step>;
@@ -173,7 +243,7 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
   const served = (reason: string) => applied && { applied: { served: reason, ...applied } };
   switch (step.action) {
     case 'apply':
-      return applyImages(change, stack, update, step);
+      return applyVersions(change, stack, update, step);
     case 'pulled':
       return holdOtherVersions(change, step);
     case 'progress':
@@ -215,6 +285,8 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
         deadline,
       });
     }
+    case 'postpone':
+      return save(change, stack, { ...update, state: 'skipped', reason: step.reason, isPostponed: true });
     case 'end':
       // A rollback that did not take place can be requested again.
       return save(change, stack, {
@@ -236,7 +308,7 @@ export const advanceUpdate = defineCommand({
       state,
       step.images.map(({ task }) => task),
     );
-    return claimOf(stack, dataElsewhere(state, changed));
+    return claimOf(stack, dataElsewhere(state, [...changed, ...editedTasks(state, stack)]));
   },
   apply: (change, { stack, step, ...target }) => {
     const update = activeUpdates.get(change.state, stack);
@@ -263,6 +335,11 @@ export const updateHook: ApplyHook = {
   },
   hasFailed: (state, { stack = '' }, offered) =>
     stackUpdates.get(state, stack)?.failed.some((group) => group.some((one) => offered.includes(one))) ?? false,
+  secretUsers: (state) =>
+    [...activeUpdates.all(state).keys()].map((stack) => ({
+      name: `the update of stack ${stack}`,
+      specs: [editedSpecs, earlierSpecs].flatMap((table) => specsIn(table, state, stack)),
+    })),
   // The schedule and the failed versions stay until `down -v`.
   run: (change, command) => {
     if (command.type !== 'feature' || command.name !== removeStack.name) return;
@@ -274,6 +351,8 @@ export const updateHook: ApplyHook = {
         state: AFTER_REMOVAL[update.state] ?? 'paused',
         reason: 'the stack was taken down',
       });
+    // The secrets of those specs are removed with the stack.
+    replaceSpecs(earlierSpecs, change, name, []);
     if (data) for (const table of [stackUpdates, updateSchedules]) table.delete(change, name);
   },
 };

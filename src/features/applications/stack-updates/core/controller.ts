@@ -8,8 +8,9 @@ import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { isActive, type SlotRecord, type TaskRecord } from '#model/records.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { cronController } from '#features/compute/jobs/core.ts';
+import { conflictRecords } from '#features/data/project-volumes/core.ts';
 import { historyOf } from '#features/applications/rolling-updates/core.ts';
-import { type Applied, activeUpdates, type Update, updateSchedules, fitted } from '../model.ts';
+import { type Applied, activeUpdates, changedTasks, type Update, updateSchedules, fitted } from '../model.ts';
 import { advanceUpdate, fireSchedule, type Step, targetOf } from './commands.ts';
 import { problemOf, reportOf } from './health.ts';
 import { serviceName, servicesOf, stackVersion, tasksNamed, withOwners } from './plan.ts';
@@ -46,7 +47,8 @@ interface Problem {
 
 const cut = (text: string): string => fitted(text, 1 / 2);
 const describe = ({ task, text }: Problem): string => cut(`${serviceName(task)}: ${text}`);
-const changeOf = ({ update }: View, { spec }: TaskRecord) => update.changes.find(({ task }) => task === spec.name);
+const changeOf = ({ update }: View, { spec }: TaskRecord) =>
+  changedTasks(update).find(({ task }) => task === spec.name);
 
 const PLANNED: readonly MoveCause['kind'][] = ['operator', 'drain', 'group'];
 
@@ -82,10 +84,21 @@ function judgeReplica(view: View, task: TaskRecord, slot: SlotRecord): Problem |
     : { task, text: 'does not keep running', isFinal: false };
 }
 
+/** The machine compares a bind with its mount again before it starts the task, and may then keep the earlier files. */
+function undelivered({ ctx, update }: View, task: TaskRecord): Problem[] {
+  const isEdited = update.state !== 'restarting' && update.edit?.changes.some((one) => one.task === task.spec.name);
+  return (isEdited ? task.spec.volumes : []).flatMap(({ name, seed }) => {
+    const { count = 0, paths = [], seed: refused } = conflictRecords.get(ctx.state, `${task.id}.${name}`) ?? {};
+    const text = `did not get its new files, since the application has changed ${paths[0] || name}`;
+    return count > 0 && refused === seed ? { task, text, isFinal: true } : [];
+  });
+}
+
 /** Lists the problems of the tasks, with the likeliest cause of a failure first. */
 function problemsOf(view: View, tasks: readonly TaskRecord[]): Problem[] {
   const problems = tasks.flatMap((task) => [
     ...task.slots.flatMap((slot) => judgeReplica(view, task, slot) ?? []),
+    ...undelivered(view, task),
     ...(task.rollout ? [{ task, text: 'has replicas that are not replaced yet', isFinal: false }] : []),
   ]);
   const rank = ({ task, isFinal }: Problem): number =>

@@ -14,11 +14,15 @@ import type { BackupPolicy, TaskSpec } from '#model/task-spec.ts';
 const POLICY: BackupPolicy = { everyMs: 86_400_000, copies: 1, keep: 1, before: [], after: [] };
 
 /** A member of a group and a global task cannot have a policy, and a task that declares volumes without one has opted out. */
-export function needsPolicy(state: ClusterState, task: TaskRecord): boolean {
-  const { spec } = task;
-  const mayHaveOne = spec.group === undefined && spec.mode !== 'global' && ownDataVolumes(spec).length === 0;
-  return clusterSupports(state, OPERATIONS_VERSION) && mayHaveOne && dataLocation(state, task).leftBehind.length > 0;
-}
+const mayBorrow = (spec: TaskSpec): boolean =>
+  spec.group === undefined && spec.mode !== 'global' && ownDataVolumes(spec).length === 0;
+
+export const needsPolicy = (state: ClusterState, task: TaskRecord): boolean =>
+  clusterSupports(state, OPERATIONS_VERSION) && mayBorrow(task.spec) && dataLocation(state, task).leftBehind.length > 0;
+
+/** For a spec that takes the place of one with a lent policy. */
+export const withLentPolicy = (spec: TaskSpec, lent: readonly string[] = []): TaskSpec =>
+  lent.includes(spec.name) && mayBorrow(spec) ? { backup: POLICY, ...spec } : spec;
 
 /** A change of only the policy leaves the replicas running. */
 const setSpec = (change: Change, { id }: TaskRecord, spec: TaskSpec): boolean =>

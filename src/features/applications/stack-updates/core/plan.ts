@@ -2,13 +2,14 @@ import { ownerOf } from '#core/state/apply-data.ts';
 import { definitionVersion } from '#core/state/definition-version.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { tasksIn } from '#core/state/operations.ts';
+import { replacementOf } from '#core/state/replacements.ts';
 import { createHash } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf, type DataSetId, dataSetOf } from '#model/backups.ts';
 import { currentPins } from '#model/image-pin.ts';
 import { isTag } from '#model/image-reference.ts';
-import type { TaskRecord } from '#model/records.ts';
+import { isActive, type TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly, keepsLayer } from '#model/task-spec.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { writtenPaths, uncoveredPaths, lacksRoomForBranches } from '#features/applications/rolling-updates/core.ts';
@@ -27,6 +28,13 @@ const OPT_OUT_LABELS = [
 
 export const servicesOf = (state: ClusterState, stack: string): TaskRecord[] =>
   stackTasks(state, stack).filter(({ spec }) => !spec.oneOff);
+
+/** Whether the stack's user has stopped every service that has not ended by itself. */
+export function isStopped(state: ClusterState, stack: string): boolean {
+  const services = servicesOf(state, stack).filter(({ spec }) => spec.service !== undefined);
+  const runs = (task: TaskRecord): boolean => isActive(task) || replacementOf(state, task.id) !== undefined;
+  return services.some(({ desired }) => desired === 'stopped') && !services.some(runs);
+}
 
 export const serviceName = ({ spec }: TaskRecord): string => spec.service ?? spec.name;
 
@@ -106,7 +114,7 @@ function isAsLeftBy(state: ClusterState, stack: string, { applied, changes }: Up
   return applied?.definition === definitionOf(state, stack) && changes.every(hasKnownVersion);
 }
 
-/** The latest update that changed images, if it can be undone. */
+/** The latest update that changed images or files, if it can be undone. */
 export function reversibleUpdate(state: ClusterState, stack: string): Update | undefined {
   const last = endedUpdates(state, stack).findLast(({ applied }) => applied !== undefined);
   return last && last.rollback === undefined && isAsLeftBy(state, stack, last) ? last : undefined;

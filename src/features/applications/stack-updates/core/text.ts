@@ -1,5 +1,5 @@
 import { restoreCommandLine } from '#model/restore-command.ts';
-import type { Applied, Update } from '../model.ts';
+import { type Applied, type Commit, changedTasks, type Update } from '../model.ts';
 
 const NAMES_SHOWN = 3;
 
@@ -23,35 +23,40 @@ export function adviseOnElsewhere(stack: string, { backups: own, elsewhere }: Ap
   return `A rollback does not restore ${describeElsewhere(tasks)}. To take that back too, for all its users: ${steps.join('; ')}`;
 }
 
+export const describeCommit = ({ id, subject }: Commit): string => `commit ${id.slice(0, 7)} "${subject}"`;
+
 /** Describes an update in one or two sentences, for events, alerts, the command line and the page. */
-export function describeUpdate(stack: string, { state, reason, changes, applied, rollback }: Update): string {
-  const what = listed(changes.map(({ service }) => service));
+export function describeUpdate(stack: string, update: Update): string {
+  const { state, reason, applied, rollback, edit } = update;
+  const what = listed(changedTasks(update).flatMap(({ service }) => service || []));
   const withData = rollback?.withData && applied?.backups.length ? ', with the data from before' : '';
   const because = reason && `: ${reason}`;
+  const commit = edit?.commit && describeCommit(edit.commit);
+  const [to, prefix] = commit ? [` to ${commit}`, `stack ${stack}: ${commit}:`] : ['', `stack ${stack}:`];
   switch (state) {
     case 'preparing':
-      return `stack ${stack}: ${reason || 'looking for newer images'}`;
+      return `${prefix} ${reason || (edit ? 'checking its new files' : 'looking for newer images')}`;
     case 'starting':
-      if (applied?.newBackup !== undefined) return `stack ${stack}: backing up the data of the new version of ${what}`;
-      return `stack ${stack}: starting the new version of ${what}${applied?.isRolling || applied?.served ? '' : ', closed to clients'}`;
+      if (applied?.newBackup !== undefined) return `${prefix} backing up the data of the new version of ${what}`;
+      return `${prefix} starting the new version of ${what}${applied?.isRolling || applied?.served ? '' : ', closed to clients'}`;
     case 'monitoring':
-      return `stack ${stack}: the new version of ${what} serves clients, and is being monitored`;
+      return `${prefix} the new version of ${what} serves clients, and is being monitored`;
     case 'reverting':
-      return `stack ${stack}: rolling back${withData}${because}`;
+      return `${prefix} rolling back${withData}${because}`;
     case 'restarting':
-      return `stack ${stack}: starting the earlier version of ${what}`;
+      return `${prefix} starting the earlier version of ${what}`;
     case 'completed':
-      return `stack ${stack} was updated: ${what}`;
+      return `stack ${stack} was updated${to}: ${what}`;
     case 'unchanged':
       return reason ? `stack ${stack} was not updated${because}` : `stack ${stack} is up to date`;
     case 'skipped':
-      return `stack ${stack} could not be updated, and is unchanged${because}`;
+      return `stack ${stack} could not be updated${to}, and is unchanged${because}`;
     case 'rolled-back':
-      return `the update of stack ${stack} was rolled back${withData}${because}`;
+      return `the update of stack ${stack}${to} was rolled back${withData}${because}`;
     case 'paused':
-      return `the update of stack ${stack} is paused${because}`;
+      return `the update of stack ${stack}${to} is paused${because}`;
     case 'superseded':
-      return `the update of stack ${stack} was given up${because}`;
+      return `the update of stack ${stack}${to} was given up${because}`;
   }
 }
 
@@ -59,7 +64,14 @@ export function describeUpdate(stack: string, { state, reason, changes, applied,
 export function adviseAfter(stack: string, update: Update): string {
   const { state, applied, rollback } = update;
   const elsewhere = (state === 'paused' || state === 'rolled-back') && applied?.elsewhere;
-  return [adviseOnStack(stack, update), elsewhere && adviseOnElsewhere(stack, applied, rollback !== undefined)]
+  const added = update.edit?.changes.flatMap(({ action, service }) => (action === 'create' && service) || []) ?? [];
+  const leftData =
+    state === 'rolled-back' && added.length > 0 && `Any data of the added ${listed(added)} is kept: task-org volume ls`;
+  return [
+    adviseOnStack(stack, update),
+    leftData,
+    elsewhere && adviseOnElsewhere(stack, applied, rollback !== undefined),
+  ]
     .filter(Boolean)
     .join('. ');
 }

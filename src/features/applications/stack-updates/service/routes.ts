@@ -34,14 +34,17 @@ import { adviseAfter, describeElsewhere, describeUpdate } from '../core/text.ts'
 import { clusterSupports } from '#model/cluster-version.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import type { TaskRecord } from '#model/records.ts';
+import { whyNotUndoable } from '../core/edits.ts';
 import { needsPolicy } from '../core/lent-policies.ts';
 import { dataElsewhere, exposureOf, heldBack } from '../core/reach.ts';
 
-function viewUpdate(stack: string, update: Update, isLatest: boolean): UpdateView {
-  const { id, state, startedAt, isScheduled, changes, applied } = update;
+export function viewUpdate(stack: string, update: Update, isLatest: boolean): UpdateView {
+  const { id, state, startedAt, isScheduled, changes, applied, edit } = update;
   const summary = [describeUpdate(stack, update), isLatest && adviseAfter(stack, update)].filter(Boolean).join('. ');
   const backups = (applied?.backups ?? []).map(({ set, root }) => ({ set, id: root }));
-  return { id, state, summary, startedAt, isScheduled, changes, backups };
+  const edits = edit?.changes.filter(({ service }) => service !== '');
+  const files = edits && { edits, ...(edit?.commit && { commit: edit.commit }) };
+  return { id, state, summary, startedAt, isScheduled, changes, backups, ...files };
 }
 
 /** Lists why a failed update would pause, assuming that every service that can be updated gets a new image. */
@@ -72,10 +75,11 @@ function viewUpdates(state: ClusterState, stack: string): UpdatesView {
   if (tasks.length + all.length === 0 && schedule === undefined)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls lists them' });
   const services = tasks.filter(({ spec }) => spec.service !== undefined);
+  const last = reversibleUpdate(state, stack);
   return {
     items: all.map((update) => viewUpdate(stack, update, update === all.at(-1))).reverse(),
     ...(schedule && { schedule }),
-    canRollBack: active === undefined && reversibleUpdate(state, stack) !== undefined,
+    canRollBack: active === undefined && last !== undefined && !(last.edit && whyNotUndoable(state, stack, last.edit)),
     excluded: services.flatMap((task) => {
       const reason = whyExcluded(task);
       return reason === undefined ? [] : { service: serviceName(task), reason };

@@ -2,7 +2,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { fitted, UPDATE_LIMITS } from '../model.ts';
-import { backUpNewData, end, prepare, propose, report, rollBack, type Work, whyWaiting, isCurrent } from './steps.ts';
+import { backUpNewData, end, prepare, propose, report, rollBack, type Work, isCurrent } from './steps.ts';
+import { whyWaiting } from './waiting.ts';
 
 const POLL_MS = 500;
 const RETRY_MS = 5_000;
@@ -49,7 +50,11 @@ export async function carryOut(work: Work): Promise<void> {
     }
     if (obstacle === undefined) return;
     lastObstacle = obstacle;
-    if (api.clock.wall() > deadline && isDue()) return await giveUp(obstacle);
+    if (api.clock.wall() > deadline && isDue()) {
+      // The follower of a repository begins the update again once the stack is free.
+      const postpones = isPreparing && update.edit?.commit;
+      return await (postpones ? propose(work, { action: 'postpone', reason: fitted(obstacle) }) : giveUp(obstacle));
+    }
     if (isPreparing) await report(work, `waiting, as ${obstacle}`);
   }
 }

@@ -1,4 +1,3 @@
-import { conflictOf } from '#core/state/operations.ts';
 import { replacementOf, replacements } from '#core/state/replacements.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { backupOf, dataSetOf } from '#model/backups.ts';
@@ -16,12 +15,15 @@ import { isThere } from '#services/api/task-data.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
-import { advanceUpdate, claimOf, type Step, targetOf } from '../core/commands.ts';
-import { isHealthy, isStarting, type Reports } from '../core/health.ts';
+import { advanceUpdate, type Step, targetOf } from '../core/commands.ts';
+import { editedTasks, namesWith } from '../core/edits.ts';
+import { isHealthy, isStarting } from '../core/health.ts';
 import { needsPolicy } from '../core/lent-policies.ts';
 import {
   dataSetsIn,
+  definitionOf,
   failedAmong,
+  isStopped,
   serviceName,
   servicesOf,
   stackVersion,
@@ -31,8 +33,9 @@ import {
   writesData,
 } from '../core/plan.ts';
 import { dataElsewhere, isTunnel } from '../core/reach.ts';
-import { activeUpdates, type Update, isAt, fitted } from '../model.ts';
+import { activeUpdates, type Edit, type Update, isAt, fitted } from '../model.ts';
 import type { CheckVolumes } from './volume-check.ts';
+import { reportsOf, whyWaiting } from './waiting.ts';
 
 // The steps of an update that pull images or stop the stack. The master runs them, and a new master runs them again.
 
@@ -59,25 +62,6 @@ export async function report(work: Work, text: string): Promise<void> {
   const reason = fitted(text);
   if (activeUpdates.get(work.api.driver.peer.state(), work.stack)?.reason !== reason)
     await propose(work, { action: 'progress', reason });
-}
-
-const reportsOf = ({ driver: { peer }, clock }: ApiContext): Reports => peer.clusterView(clock.mono(), clock.wall());
-
-/** Says what the update must wait for before it stops the stack. `changed` lists the services with a new image, once known. */
-export function whyWaiting(api: ApiContext, stack: string, changed?: readonly TaskRecord[]): string | undefined {
-  const state = api.driver.peer.state();
-  const conflict = conflictOf(state, claimOf(stack, dataElsewhere(state, changed ?? servicesOf(state, stack))));
-  if (conflict !== undefined) return `the ${conflict.what} is under way (${conflict.phase})`;
-  const { isAlive } = reportsOf(api);
-  for (const task of stackTasks(state, stack)) {
-    const { name, oneOff, volumesOnly } = task.spec;
-    if ((oneOff && isActive(task)) || volumesOnly) return `compose run is using ${name}`;
-    const isPlaced = task.slots.every(
-      ({ state }) => 'exitCode' in state || (state.kind === 'assigned' && isAlive(state.node)),
-    );
-    if (isActive(task) && !isPlaced) return `${name} waits for a machine`;
-  }
-  return undefined;
 }
 
 /** False once the update has moved on, as under another master. */
@@ -161,9 +145,35 @@ export async function backUpNewData(work: Work): Promise<undefined> {
   await propose(work, { action: 'back-up', newBackup: 'taken' });
 }
 
-/** Pulls and applies the new images. Returns an obstacle if the caller has to try again later. */
+/** Pulls only the images that no machine has, as a deployment would. */
+async function prepareEdit(work: Work, edit: Edit): Promise<string | undefined> {
+  const { api, images, stack, signal } = work;
+  const { state } = api.driver.peer;
+  const basis = stackVersion(state(), stack);
+  if (edit.basis !== definitionOf(state(), stack))
+    return void (await end(work, 'skipped', 'the stack was changed meanwhile'));
+  const specs: TaskSpec[] = [];
+  for (const { spec } of editedTasks(state(), stack).filter((task) => task.spec.runtime === 'docker')) {
+    const known = spec.imagePins ? spec : await api.images.resolve(spec);
+    if (known.imagePins === undefined) {
+      await report(work, `pulling ${spec.image}`);
+      await images.pull({ image: spec.image }, () => {}, signal, { keepsHeldPins: true });
+    }
+    specs.push(known.imagePins ? known : await api.images.resolve(spec));
+  }
+  const replacing = specs.filter((spec) => replacesImage(taskNamed(state(), spec.name)?.spec ?? spec, spec));
+  if (replacing.length > 0) await report(work, 'copying the images to its machines');
+  const problem = await deliverImages(work, replacing);
+  if (problem !== undefined) return void (await end(work, 'skipped', problem));
+  // An earlier master may have stopped the stack. Its services would otherwise count as stopped by the user.
+  if (servicesOf(state(), stack).some(({ id }) => replacementOf(state(), id))) return 'its services are starting again';
+  return isStopped(state(), stack) ? 'it is stopped' : await applyVersions(work, specs, basis);
+}
+
+/** Pulls and applies the new images, or the edit. Returns an obstacle if the caller has to try again later. */
 export async function prepare(work: Work): Promise<string | undefined> {
   const { api, stack, update } = work;
+  if (update.edit !== undefined) return await prepareEdit(work, update.edit);
   const { state } = api.driver.peer;
   const { services, retry } = update.request;
   const basis = stackVersion(state(), stack);
@@ -185,31 +195,36 @@ export async function prepare(work: Work): Promise<string | undefined> {
   if (specs.length === 0) return void (await end(work, 'unchanged', warnings.join('; ')));
   await report(work, 'copying the images to its machines');
   const problem = await deliverImages(work, specs);
-  return problem === undefined ? await applyImages(work, specs, basis) : void (await end(work, 'skipped', problem));
+  return problem === undefined ? await applyVersions(work, specs, basis) : void (await end(work, 'skipped', problem));
 }
 
-async function applyImages(work: Work, specs: readonly TaskSpec[], basis: string): Promise<string | undefined> {
+async function applyVersions(work: Work, specs: readonly TaskSpec[], basis: string): Promise<string | undefined> {
   const { api, stack, update } = work;
   const { state } = api.driver.peer;
   const running = (): TaskRecord[] => servicesOf(state(), stack).filter(({ desired }) => desired === 'running');
   const namesOf = (some: readonly TaskRecord[]): string[] => some.map(({ spec }) => spec.name);
-  const changed = running().filter(({ spec }) => specs.some(({ name }) => name === spec.name));
+  const names = update.edit?.changes.map(({ task }) => task) ?? specs.map(({ name }) => name);
+  const changed = running().filter(({ spec }) => names.includes(spec.name));
+  const edited = editedTasks(state(), stack);
+  const touched = [...changed, ...edited];
   // A service that keeps failing is updated, since the new version may repair it.
   const starting = changed.find((task) => isStarting(reportsOf(api), task));
   if (update.isScheduled && starting) return `${serviceName(starting)} is still starting`;
   if (update.isScheduled && api.clock.wall() > update.deadline) return 'the pull took longer than the window';
-  const isAsPlanned = basis === stackVersion(state(), stack) && changed.length === specs.length;
-  const obstacle = whyWaiting(api, stack, changed) ?? (isAsPlanned ? undefined : 'the stack was changed');
+  const isAsPlanned = basis === stackVersion(state(), stack) && (update.edit || changed.length === specs.length);
+  const obstacle = whyWaiting(api, stack, touched) ?? (isAsPlanned ? undefined : 'the stack was changed');
   if (obstacle !== undefined) return obstacle;
-  const elsewhere = clusterSupports(state(), OPERATIONS_VERSION) ? dataElsewhere(state(), changed) : undefined;
+  const elsewhere = clusterSupports(state(), OPERATIONS_VERSION) ? dataElsewhere(state(), touched) : undefined;
   // A stopped database counts too: it may be started during a rolling update.
   const hasData =
-    servicesOf(state(), stack).some(writesData) && !changed.every((task) => isTunnel(task) && !writesData(task));
+    [...servicesOf(state(), stack), ...edited].some(writesData) &&
+    !touched.every((task) => isTunnel(task) && !writesData(task));
   const step: Step = {
     action: 'apply',
     basis,
-    images: specs.map(({ name, imagePins = [] }) => ({ task: name, pins: [...imagePins] })),
-    isRolling: !hasData && elsewhere === undefined,
+    images: specs.flatMap(({ name, imagePins }) => (imagePins ? { task: name, pins: [...imagePins] } : [])),
+    // A new stack has nothing to stop or to back up.
+    isRolling: (!hasData && elsewhere === undefined) || servicesOf(state(), stack).length === 0,
     tasks: namesOf(running()),
     healthy: namesOf(running().filter((task) => isHealthy(reportsOf(api), task))),
     ended: namesOf(running().filter(hasEnded)),
@@ -257,7 +272,13 @@ export async function rollBack(work: Work): Promise<string | undefined> {
     what: `rollback of stack ${stack}`,
     kind: 'update',
     stop: stopWavesKeepingEnded(tasks),
-    sets: backups.map(({ set }) => set),
+    // The services that an edit added are removed, and keep their last writes.
+    sets: [
+      ...new Set([
+        ...backups.map(({ set }) => set),
+        ...dataSetsIn(tasksNamed(peer.state(), namesWith(update.edit, 'create'))),
+      ]),
+    ],
     targets: backups,
     isDown: update.applied.served === undefined,
     readsData: false,

@@ -1,5 +1,5 @@
 import { opendir } from 'node:fs/promises';
-import type { Static } from 'typebox';
+import { type Static, Type } from 'typebox';
 import { taskNamed } from '#core/state/task-named.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -13,13 +13,19 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { StackName } from '#features/applications/compose/model.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { whyDataIsLeftBehind } from '../core/volume-changes.ts';
-import { Reason, fitted } from '../model.ts';
+import { activeUpdates, Reason, fitted } from '../model.ts';
 
 // Compares the volumes of a task's present and new images, on the machine that has both images and the data.
 
 const METHOD = 'update.volumes';
 const TIMEOUT_MS = 30_000;
-const Question = Closed({ name: StackName, slot: SlotNumber, imagePins: ImagePins });
+const Question = Closed({
+  name: StackName,
+  slot: SlotNumber,
+  imagePins: ImagePins,
+  /** Set for an edit, which may change the image's name and the mounts. */
+  edit: Type.Optional(Closed({ image: Type.String(), mounted: Type.Array(Type.String()) })),
+});
 const [checkQuestion, checkAnswer] = [checker(Question), checker(Null(Reason))];
 
 /** Resolves with the problem, if there is one. `spec` has the new pins. Throws if the machine cannot tell. */
@@ -35,7 +41,11 @@ async function isEmpty(path: string): Promise<boolean> {
   return true;
 }
 
-async function checkHere(ctx: FeatureContext, { name, slot, imagePins }: Static<typeof Question>, signal: AbortSignal) {
+const mountedIn = (spec: TaskSpec): string[] =>
+  [...spec.volumes.map(({ path }) => path), ...hostMountTargets(spec)].map(cleanPath);
+
+async function checkHere(ctx: FeatureContext, question: Static<typeof Question>, signal: AbortSignal) {
+  const { name, slot, imagePins, edit } = question;
   const [task, runtime] = [taskNamed(ctx.driver.peer.state(), name), ctx.runtime('docker')];
   const generation = task?.slots[slot]?.generation;
   if (task === undefined || generation === undefined) throw new TaskOrgError('not_found', `no task ${name}`);
@@ -43,7 +53,10 @@ async function checkHere(ctx: FeatureContext, { name, slot, imagePins }: Static<
   const replica = { taskId: task.id, slot, generation, specVersion, spec, exclusive: false };
   const bare = { ...spec, volumes: [], binds: [], shares: [] };
   const before = await runtime?.imageVolumes?.({ ...replica, spec: bare }, signal);
-  const after = await runtime?.imageVolumes?.({ ...replica, spec: { ...bare, imagePins } }, signal);
+  const after = await runtime?.imageVolumes?.(
+    { ...replica, spec: { ...bare, image: edit?.image ?? spec.image, imagePins } },
+    signal,
+  );
   if (after === undefined) throw new TaskOrgError('image_missing', `${ctx.name} lacks the new image of ${name}`);
   // The directories of a group or of a replicated volume are found only at a start.
   const isPlain = spec.group === undefined && spec.replication === undefined;
@@ -52,13 +65,12 @@ async function checkHere(ctx: FeatureContext, { name, slot, imagePins }: Static<
     const volume = before?.find((one) => `volume/${one.name}` === part.name);
     if (volume !== undefined && (await isEmpty(part.path).catch(() => false))) empty.push(volume.path);
   }
-  const lasting = spec.volumes.map(({ path }) => path);
   const pathsOf = (volumes: typeof after): string[] => volumes.map(({ path }) => path);
   const problem = whyDataIsLeftBehind({
     // If the present image is gone, the volumes in the task's record are used instead.
     before: pathsOf(before ?? task.imageVolumes ?? []),
     after: pathsOf(after),
-    mounted: [...lasting, ...hostMountTargets(spec)].map(cleanPath),
+    mounted: edit?.mounted ?? mountedIn(spec),
     empty,
   });
   return problem && fitted(`the new image of ${spec.service} ${problem}`, 1 / 2);
@@ -66,8 +78,10 @@ async function checkHere(ctx: FeatureContext, { name, slot, imagePins }: Static<
 
 export function createVolumeCheck(ctx: FeatureContext) {
   const { peer } = ctx.driver;
-  const check: CheckVolumes = async (node, { name, imagePins = [] }, slot, signal) => {
-    const question = { name, slot, imagePins: [...imagePins] };
+  const check: CheckVolumes = async (node, spec, slot, signal) => {
+    const { name, image, imagePins = [], stack = '' } = spec;
+    const edit = activeUpdates.get(peer.state(), stack)?.edit && { image, mounted: mountedIn(spec) };
+    const question = { name, slot, imagePins: [...imagePins], ...(edit && { edit }) };
     if (node === peer.self) return await checkHere(ctx, question, signal);
     if (!clusterSupports(peer.state(), OPERATIONS_VERSION)) return undefined;
     const answer = await ctx.transport.request(node, METHOD, encodeCbor(question), { timeoutMs: TIMEOUT_MS, signal });

@@ -1,0 +1,9 @@
+import type { Command } from 'commander';
+import { repositoryCommands } from './cli/repositories.ts';
+import { stackCommands } from './cli/stacks.ts';
+
+export function gitCommands(program: Command): void {
+  const group = program.command('git').description('deploy the stacks of a git repository as it changes');
+  repositoryCommands(group);
+  stackCommands(group);
+}

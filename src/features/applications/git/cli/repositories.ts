@@ -1,0 +1,200 @@
+import { type Command, Option } from 'commander';
+import { readInput } from '#adapters/host/text-file.ts';
+import type { ApiClient } from '#client/api-client.ts';
+import { TaskOrgError } from '#model/errors.ts';
+import { formatDuration } from '#model/human-units.ts';
+import { clientAction, collect, examples, formatOption, listOptions } from '#terminal/command.ts';
+import { type Column, type ListOptions, note, print, printList } from '#terminal/output.ts';
+import { wholeSeconds } from '#terminal/time-options.ts';
+import { readSecret, unreadable } from '#terminal/typed-input.ts';
+import { POLL } from '../model.ts';
+import type { GitView, RepositoryChange, RepositoryView } from '../schemas.ts';
+import { fetchGit, hasFailed, printRepositoryProblems, printStacks, untilSettled } from './listing.ts';
+import { describePolicy, type PolicyOptions, policyFrom, policyOptions } from './policy-options.ts';
+
+interface SettingOptions extends PolicyOptions {
+  readonly url?: string;
+  readonly branch?: string;
+  readonly tag?: string;
+  readonly path?: string[];
+  readonly interval?: number;
+  readonly username?: string;
+  readonly tokenFile?: string;
+  readonly caFile?: string;
+  readonly hostKey?: string;
+  readonly forgetHostKey?: boolean;
+  readonly newKey?: boolean;
+  readonly sopsKeyFile?: string;
+}
+
+const routeOf = (name: string): string => `/v1/git/repositories/${encodeURIComponent(name)}`;
+
+const COLUMNS: Column<RepositoryView>[] = [
+  { title: 'NAME', value: ({ name }) => name },
+  { title: 'URL', value: ({ url }) => url },
+  { title: 'FOLLOWS', value: ({ ref }) => ref.replace('refs/heads/', '').replace('refs/tags/', 'tag ') },
+  { title: 'PATHS', value: ({ paths }) => paths.join(' ') },
+  { title: 'COMMIT', value: ({ commit }) => commit?.id.slice(0, 7) ?? '' },
+  { title: 'POLLS', value: ({ pollMs }) => formatDuration(pollMs) },
+  { title: 'DEPLOYS', value: ({ policy }) => describePolicy(policy) },
+];
+
+const settingOptions = (command: Command): Command =>
+  policyOptions(
+    command
+      .addOption(new Option('--branch <name>', "the branch to follow (default: the server's default)").conflicts('tag'))
+      .option('--tag <name>', 'follow this tag, wherever it is moved')
+      .option(
+        '--path <pattern>',
+        "the stacks' folders, such as 'stacks/*' (repeatable)",
+        (pattern: string, before: string[] = []) => collect(pattern, before),
+      )
+      .option(
+        '--interval <duration>',
+        'how often to poll (default: 1m)',
+        wholeSeconds(POLL.leastMs / 1000, POLL.mostMs / 1000),
+      )
+      .option('--token-file <file>', 'for HTTPS: the access token or password, or - for stdin')
+      .option('--username <name>', 'for HTTPS: the user of that token (default: git)')
+      .option('--ca-file <file>', "for HTTPS: trust the server's CA certificates in this file")
+      .option('--host-key <key>', "for SSH: the server's public key (default: the first one that it presents)")
+      .option('--sops-key-file <file>', 'the age key that decrypts SOPS files, or - for stdin'),
+  );
+
+async function changeFrom(options: SettingOptions): Promise<RepositoryChange> {
+  const {
+    url,
+    branch,
+    tag,
+    path: paths,
+    interval,
+    username,
+    tokenFile,
+    caFile,
+    hostKey,
+    newKey,
+    sopsKeyFile,
+  } = options;
+  const read = (flag: string, file: string): Promise<string> =>
+    readInput(file).catch((error: Error) => Promise.reject(unreadable(flag, error.cause)));
+  const ref = tag === undefined ? branch !== undefined && `refs/heads/${branch}` : `refs/tags/${tag}`;
+  return {
+    policy: policyFrom(options),
+    ...(url !== undefined && { url }),
+    ...(ref && { ref }),
+    ...(paths && { paths }),
+    ...(interval !== undefined && { pollMs: interval * 1000 }),
+    ...(username !== undefined && { username }),
+    ...(tokenFile !== undefined && { token: (await readSecret('--token-file', tokenFile)).trim() }),
+    ...(caFile !== undefined && { ca: await read('--ca-file', caFile) }),
+    ...(sopsKeyFile !== undefined && { sopsKey: await read('--sops-key-file', sopsKeyFile) }),
+    ...(options.forgetHostKey ? { hostKey: null } : hostKey !== undefined && { hostKey }),
+    ...(newKey && { newKey }),
+  };
+}
+
+const only =
+  (names: readonly string[]) =>
+  ({ repositories, items }: GitView): GitView => ({
+    repositories: repositories.filter(({ name }) => names.includes(name)),
+    items: items.filter(({ repository }) => names.includes(repository)),
+  });
+
+function printHostKey({ hostFingerprint }: RepositoryView): void {
+  if (hostFingerprint !== undefined) note(`The server's key is pinned: ${hostFingerprint}`);
+}
+
+/** Shows the result of the poll that follows a change. A key that the server cannot know yet is no failure. */
+async function showFirstPoll(client: ApiClient, { name, publicKey }: RepositoryView, isNewKey: boolean): Promise<void> {
+  const view = await untilSettled(client, only([name]), false);
+  const [repository] = view.repositories;
+  if (isNewKey && publicKey !== undefined && repository !== undefined) {
+    note(`Give the git server this key as a read-only deploy key, then run task-org git sync ${name}:`);
+    print(publicKey);
+    if (repository.hostFingerprint === undefined) printRepositoryProblems(repository);
+    return printHostKey(repository);
+  }
+  printStacks(view);
+  if (repository?.error !== undefined) process.exitCode = 1;
+}
+
+function changeCommands(group: Command): void {
+  const add = settingOptions(
+    group.command('add <name> <url>').description('follow a repository, and deploy its stacks'),
+  ).addHelpText(
+    'after',
+    examples(
+      "task-org git add home git@example.org:me/home.git --path 'stacks/*'",
+      'task-org git add home https://example.org/me/home.git --token-file - --approval',
+    ),
+  );
+  clientAction(add, async (client, name: string, url: string, options: SettingOptions) => {
+    const body = { ...(await changeFrom(options)), name, url };
+    await showFirstPoll(client, await client.json('POST', '/v1/git/repositories', body), true);
+  });
+  const set = settingOptions(group.command('set <name>').description("change a repository's settings"))
+    .option('--url <url>', 'its new URL')
+    .option('--new-key', 'for SSH: replace the deploy key')
+    .addOption(
+      new Option('--forget-host-key', 'for SSH: pin the key that the server presents next').conflicts('hostKey'),
+    )
+    .addHelpText(
+      'after',
+      examples('task-org git set home --branch stable', 'task-org git set home --sops-key-file age.key'),
+    );
+  clientAction(set, async (client, name: string, options: SettingOptions) => {
+    const before = (await fetchGit(client)).repositories.find((one) => one.name === name);
+    const after = await client.json<RepositoryView>('POST', routeOf(name), await changeFrom(options));
+    await showFirstPoll(client, after, after.publicKey !== before?.publicKey);
+  });
+  const rm = group
+    .command('rm <name>')
+    .description('stop following a repository; its stacks keep running')
+    .addHelpText('after', examples('task-org git rm home'));
+  clientAction(rm, async (client, name: string) => {
+    await client.json('DELETE', routeOf(name));
+    print(name);
+  });
+}
+
+export function repositoryCommands(group: Command): void {
+  changeCommands(group);
+  const ls = listOptions(group.command('ls').description("list each stack's commit, and what waits or has failed"))
+    .option('--repositories', 'list the repositories instead')
+    .addHelpText('after', examples('task-org git ls', 'task-org git ls --repositories'));
+  clientAction(ls, async (client, options: ListOptions & { repositories?: boolean }) => {
+    const view = await fetchGit(client);
+    if (!options.repositories) return printStacks(view, options);
+    printList({ items: view.repositories }, COLUMNS, ({ name }) => name, options);
+    view.repositories.forEach(printRepositoryProblems);
+  });
+  const key = group
+    .command('key <name>')
+    .description('print the deploy key of a repository that is reached over SSH')
+    .addHelpText('after', examples('task-org git key home'));
+  clientAction(key, async (client, name: string) => {
+    const [repository] = only([name])(await fetchGit(client)).repositories;
+    if (repository?.publicKey === undefined)
+      throw new TaskOrgError('not_found', `no repository ${name} is reached over SSH`, {
+        hint: 'task-org git ls --repositories',
+      });
+    print(repository.publicKey);
+    printHostKey(repository);
+  });
+  const sync = group
+    .command('sync [name...]')
+    .description('poll now, check held and invalid stacks again, and wait for the outcome')
+    .option('-d, --detach', 'do not wait for the updates that begin')
+    .addOption(formatOption('table, or json (one object a line)'))
+    .addHelpText('after', examples('task-org git sync'));
+  clientAction(sync, async (client, given: string[], options: ListOptions & { detach?: boolean }) => {
+    const names = given.length > 0 ? given : (await fetchGit(client)).repositories.map(({ name }) => name);
+    if (names.length === 0)
+      throw new TaskOrgError('not_found', 'no repository is followed', { hint: 'task-org git add NAME URL' });
+    for (const name of names) await client.json('POST', `${routeOf(name)}/poll`);
+    const view = await untilSettled(client, only(names), !options.detach);
+    printStacks(view, options);
+    if (options.format === 'json') view.repositories.forEach(printRepositoryProblems);
+    if (hasFailed(view)) process.exitCode = 1;
+  });
+}

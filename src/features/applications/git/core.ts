@@ -1,0 +1,15 @@
+import type { FeatureCore } from '#core/peer/feature.ts';
+import { approve, deployCommit, importLink, outcomeHook, recordVerdict, setPolicy, unlink } from './core/links.ts';
+import { putRepository, recordPoll, removeRepository, requestPoll } from './core/repositories.ts';
+import { fetchStates, links, repositories } from './model.ts';
+
+export { gitProblems } from './core/views.ts';
+
+export const gitCore: FeatureCore = {
+  records: [repositories, fetchStates, links],
+  commands: [
+    ...[putRepository, removeRepository, requestPoll, recordPoll],
+    ...[recordVerdict, deployCommit, approve, setPolicy, unlink, importLink],
+  ],
+  afterApply: outcomeHook,
+};

@@ -1,0 +1,77 @@
+import { addEvent } from '#core/state/change.ts';
+import { digestOf } from '#core/state/stable.ts';
+import type { Change, ClusterState } from '#core/state/types.ts';
+import { stacks, stackTasks } from '#features/applications/compose/model.ts';
+import { describeCommit } from '#features/applications/stack-updates/core.ts';
+import { activeUpdates } from '#features/applications/stack-updates/model.ts';
+import { tryNextFiring } from '#features/compute/jobs/core.ts';
+import { type Link, links, type Policy, repositories } from '../model.ts';
+
+// What the commands, the views and the master's follower all read from a link.
+
+export const linksOf = (state: ClusterState, repository: string): [stack: string, link: Link][] =>
+  [...links.all(state)].filter(([, link]) => link.repository === repository).sort(([a], [b]) => (a < b ? -1 : 1));
+
+export const hasServices = (state: ClusterState, stack: string): boolean =>
+  stackTasks(state, stack).some(({ spec }) => !spec.oneOff);
+
+/** Its user has taken the stack down, so no commit starts it again. */
+export const isDown = (state: ClusterState, stack: string, { deployed, existed }: Link): boolean =>
+  (deployed ?? existed) !== undefined && !hasServices(state, stack);
+
+/** It changes with each deployment, whoever makes it. */
+export const revisionOf = (state: ClusterState, stack: string): number => stacks.get(state, stack)?.revision ?? 0;
+
+export const policyOf = (state: ClusterState, link: Link): Policy => ({
+  ...repositories.get(state, link.repository)?.policy,
+  ...link.policy,
+});
+
+/** Whether the master has to compare the stack with git's files. */
+export const needsComparison = (state: ClusterState, stack: string, link: Link): boolean =>
+  link.comparedRevision !== revisionOf(state, stack) &&
+  !link.isMissing &&
+  activeUpdates.get(state, stack) === undefined &&
+  (link.approval !== undefined || !isDown(state, stack, link));
+
+/** The window that is open at `now`, or else the next. Undefined if there is none, as in a time zone that this machine lacks. */
+export function windowAt(window: NonNullable<Policy['window']>, now: number) {
+  const opensAt = tryNextFiring(window, now - window.windowMs);
+  return typeof opensAt === 'number' ? { opensAt, closesAt: opensAt + window.windowMs } : undefined;
+}
+
+/** Identifies what a person sees before approving. */
+export const approvalDigest = ({ latest, questions = [] }: Link): string => digestOf([latest.digest, questions]);
+
+/** The link without the result of its last comparison. */
+export function withoutVerdict({
+  questions: _,
+  difference: _difference,
+  comparedRevision: _revision,
+  ...link
+}: Link): Link {
+  return link;
+}
+
+/** The link after its latest inputs have changed. */
+export function followLatest(link: Link): Link {
+  return link.failed.includes(link.latest.digest)
+    ? { ...withoutVerdict(link), state: 'failed', reason: 'the same files have failed or were rolled back before' }
+    : { ...withoutVerdict(link), state: 'pending', reason: '' };
+}
+
+/** Stores the link, with an event if it has reached a state that a person may want to trace. */
+export function saveLink(change: Change, stack: string, link: Link): void {
+  const before = links.get(change.state, stack);
+  const hasMoved = link.state !== before?.state || link.latest.digest !== before.latest.digest;
+  links.put(change, stack, { ...link, stamp: change.index, ...(hasMoved && { changedAt: change.at }) });
+  if (link.isMissing && !before?.isMissing)
+    addEvent(change, 'git.missing', stack, `stack ${stack} is no longer in the repository ${link.repository}`);
+  if (hasMoved && ['held', 'invalid', 'deployed'].includes(link.state))
+    addEvent(
+      change,
+      `git.${link.state}`,
+      stack,
+      `stack ${stack}: ${describeCommit(link.latest.commit)} is ${link.state}`,
+    );
+}

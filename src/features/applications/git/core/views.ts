@@ -1,0 +1,92 @@
+import type { ClusterState } from '#core/state/types.ts';
+import { describeCommit, describeUpdate, pausedUpdate } from '#features/applications/stack-updates/core.ts';
+import { activeUpdates } from '#features/applications/stack-updates/model.ts';
+import { fetchStates, type Link, links, repositories } from '../model.ts';
+import type { LinkView } from '../schemas.ts';
+import { approvalDigest, isDown, needsComparison, policyOf } from './link-state.ts';
+
+/** A server may be down for this long, as for its own update, before that counts as a problem. So may a comparison fail. */
+const PATIENCE_MS = 15 * 60_000;
+
+function describeLink(state: ClusterState, stack: string, link: Link): Pick<LinkView, 'state' | 'detail' | 'next'> {
+  const about = describeCommit(link.latest.commit);
+  const approve = `task-org git approve ${stack}`;
+  const update = link.state === 'deploying' ? activeUpdates.get(state, stack) : undefined;
+  if (update) return { state: 'deploying', detail: describeUpdate(stack, update).slice(`stack ${stack}: `.length) };
+  if (link.isMissing)
+    return {
+      state: 'missing',
+      detail: `git no longer has ${link.path}, and the stack runs on`,
+      next: `to remove it: task-org compose -p ${stack} down; to keep it without git: task-org git unlink ${stack}`,
+    };
+  if (link.approval === undefined && isDown(state, stack, link))
+    return { state: 'down', detail: 'it was taken down, so no commit is deployed', next: `to start it: ${approve}` };
+  switch (link.state) {
+    case 'pending':
+      return { state: 'pending', detail: `${about} is being checked${link.reason && `: ${link.reason}`}` };
+    case 'waiting':
+      return { state: 'waiting', detail: `${about} waits, as ${link.reason}` };
+    case 'held': {
+      const why = link.questions?.length ? `is held: ${link.questions.join('; ')}` : 'waits for approval';
+      return { state: 'held', detail: `${about} ${why}`, next: approve };
+    }
+    case 'invalid':
+      return {
+        state: 'invalid',
+        detail: `${about} cannot be deployed: ${link.reason}`,
+        next: 'push a correction; or, if you change the cluster instead: task-org git sync',
+      };
+    case 'failed':
+      return {
+        state: 'failed',
+        detail: `${about} failed, and ${link.reason}`,
+        next: pausedUpdate(state, stack)
+          ? `task-org compose -p ${stack} update --status`
+          : `push a correction, or try it again: task-org git retry ${stack}`,
+      };
+    default:
+      return { state: link.state, detail: '' };
+  }
+}
+
+export const viewLink = (state: ClusterState, stack: string, link: Link): LinkView => ({
+  ...{ stack, repository: link.repository, path: link.path },
+  ...describeLink(state, stack, link),
+  ...(link.deployed && { deployed: link.deployed.commit }),
+  ...{ latest: link.latest.commit, digest: approvalDigest(link), notes: link.notes ?? [] },
+  ...{ policy: policyOf(state, link), isComparing: needsComparison(state, stack, link) },
+});
+
+export interface GitProblem {
+  /** Of a stack or a repository. */
+  readonly name: string;
+  readonly state: LinkView['state'] | 'unreachable' | 'incomplete';
+  readonly problem: string;
+  readonly next: string;
+  /** It stays the same for as long as the problem does. */
+  readonly id: string;
+}
+
+/** Lists what needs a person. `status` reports a paused update by itself. */
+export function gitProblems(state: ClusterState, now: number): GitProblem[] {
+  const ofRepositories = [...repositories.all(state).keys()].sort().flatMap((name): GitProblem[] => {
+    const { error, head, warnings = [] } = fetchStates.get(state, name) ?? {};
+    const next = `task-org git sync ${name}`;
+    if (error && (head === undefined || now - error.since > PATIENCE_MS)) {
+      const problem = `it cannot be read, so no new commit is deployed: ${error.message}`;
+      return [{ name, state: 'unreachable', problem, next, id: `repository/${name}/${error.since}` }];
+    }
+    const problem = warnings.join('; ');
+    const change = `correct the repository, or task-org git set ${name} --path PATTERN`;
+    return problem ? [{ name, state: 'incomplete', problem, next: change, id: `repository/${name}` }] : [];
+  });
+  const ofStacks = [...links.all(state)].flatMap(([name, link]): GitProblem[] => {
+    const { state: shown, detail: problem, next = 'task-org git sync' } = describeLink(state, name, link);
+    const isStuck = shown === 'pending' && link.reason !== '' && now - link.changedAt > PATIENCE_MS;
+    const isProblem =
+      ['held', 'invalid', 'missing'].includes(shown) || (shown === 'failed' && !pausedUpdate(state, name));
+    const id = `${name}/${shown}/${link.latest.digest}`;
+    return isProblem || isStuck ? [{ name, state: shown, problem, next, id }] : [];
+  });
+  return [...ofRepositories, ...ofStacks.sort((a, b) => (a.name < b.name ? -1 : 1))];
+}

@@ -1,0 +1,45 @@
+import { loadProjectTools } from '#features/applications/compose/client.ts';
+
+// A file of variables may be partly in git and partly in the cluster. The stored file then has the cluster's part first.
+
+const { Diagnostics, parseEnvFile, unlessInvalid } = await loadProjectTools();
+
+const MARKER = '# The lines above are only in the cluster. The lines below come from git.\n';
+
+/** Returns undefined for a file with mistakes. */
+export function variablesIn(text: string): Map<string, string> | undefined {
+  return unlessInvalid(() => {
+    const diagnostics = new Diagnostics('/');
+    const variables = parseEnvFile(
+      { path: '/', text: text.replace(/^\ufeff/, '').replace(/\r\n?/g, '\n') },
+      new Map(),
+      diagnostics,
+    );
+    diagnostics.throwErrors();
+    return variables;
+  });
+}
+
+export const partFromGit = (stored: string): string => stored.split(MARKER).at(-1) ?? '';
+
+const quoted = (value: string): string =>
+  /^[\w@%+=:,./-]*$/.test(value)
+    ? value
+    : `"${value
+        .replace(/["\\$]/g, '\\$&')
+        .replaceAll('\n', '\\n')
+        .replaceAll('\r', '\\r')}"`;
+
+/**
+ * Adds to git's text the variables that only the cluster has. If the stored file has come from git before, these are the ones
+ * above the marker, so a variable that a commit deletes does not stay.
+ */
+export function withClusterVariables(fromGit: string, stored: string, wasFromGit: boolean): string {
+  const own = variablesIn(fromGit);
+  const [clusterPart = '', ...rest] = stored.split(MARKER);
+  // A file with mistakes stays as it is, so that the error has the line number in git.
+  if (own === undefined || (wasFromGit && rest.length === 0)) return fromGit;
+  const kept = [...(variablesIn(clusterPart) ?? [])].filter(([name]) => !own.has(name));
+  if (kept.length === 0) return fromGit;
+  return [...kept.map(([name, value]) => `${name}=${quoted(value)}\n`), MARKER, fromGit].join('');
+}

@@ -1,0 +1,48 @@
+import type { ErrorCode } from '#model/errors.ts';
+import type { DeployRequest } from '#features/applications/compose/schemas.ts';
+import type { Comparison } from '../core/verdict.ts';
+import type { Choices, Deployed, FoundStack } from '../model.ts';
+
+// What the master's agent asks of its runner process, one request at a time.
+
+export interface Source {
+  /** The agent's API socket. */
+  readonly socket: string;
+  readonly gitDir: string;
+  readonly commit: string;
+  /** The commit's files are written here. A stack at the top of the repository is named after this directory. */
+  readonly root: string;
+  readonly sopsKey?: string | undefined;
+}
+
+export interface KnownStack {
+  readonly stack: string;
+  readonly path: string;
+  /** Its files and binds that have come from git before. */
+  readonly fromGit: readonly string[];
+}
+
+export interface Requests {
+  scan: { source: Source; patterns: readonly string[]; known: readonly KnownStack[] };
+  compare: { source: Source; known: KnownStack; deployed?: Deployed | undefined; choices: Choices };
+  /** Uploads the binds of the stack that was compared last. */
+  upload: object;
+}
+
+export interface Answers {
+  scan: { stacks: FoundStack[]; warnings: string[] };
+  compare: Omit<Comparison, 'privilege' | 'underDocker'> & {
+    readonly request: DeployRequest;
+    readonly difference: string;
+    readonly notes: string[];
+    readonly hasLiveFolders: boolean;
+  };
+  upload: object;
+}
+
+export type Request = { [T in keyof Requests]: { readonly type: T } & Requests[T] }[keyof Requests];
+
+/** `message` includes the error's details and its hint. */
+export type Answer =
+  | { readonly result: Answers[keyof Answers] }
+  | { readonly error: { readonly code: ErrorCode; readonly message: string; readonly retryable: boolean } };

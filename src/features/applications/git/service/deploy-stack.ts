@@ -1,0 +1,163 @@
+import { join } from 'node:path';
+import { hasCode } from '#model/errors.ts';
+import { type ApiContext, commitAndApply, metaOf, type Permit } from '#services/api/context.ts';
+import { presentRevision } from '#features/applications/compose/core.ts';
+import { stacks, stackTasks } from '#features/applications/compose/model.ts';
+import { deployEdit, type Handover } from '#features/applications/compose/service.ts';
+import { isStopped } from '#features/applications/stack-updates/core.ts';
+import { UPDATE_DEFAULTS } from '#features/applications/stack-updates/model.ts';
+import { whyWaiting } from '#features/applications/stack-updates/service.ts';
+import { permitOf, type StackLookups } from '#features/cluster/api-access/service.ts';
+import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
+import { hasServices, linksOf, policyOf, revisionOf, windowAt } from '../core/link-state.ts';
+import { deployCommit, recordVerdict } from '../core/links.ts';
+import { decide } from '../core/verdict.ts';
+import { sealDifference } from '../credentials.ts';
+import { describeError, mayPass } from '../errors.ts';
+import { fitted, type Link } from '../model.ts';
+import type { Answers, KnownStack, Source } from '../runner/protocol.ts';
+import type { Runner } from './runner.ts';
+
+// Compares one stack with its files in git, and deploys them or records why not.
+
+export interface Dependencies {
+  readonly api: ApiContext;
+  readonly volumes: VolumeTransfers;
+  readonly lookups: StackLookups;
+  /** Names the machines on which Docker has a project of this name. */
+  readonly findUnderDocker: (stack: string) => Promise<string[]>;
+}
+
+export interface Round extends Dependencies {
+  readonly runner: Runner;
+  readonly source: Source;
+  readonly signal: AbortSignal;
+}
+
+type Found = Answers['compare'];
+type Verdict = Omit<Parameters<typeof recordVerdict.create>[1], 'stack' | 'stamp'>;
+
+export const knownStack = (stack: string, { path, deployed, attempt }: Link): KnownStack => ({
+  stack,
+  path,
+  fromGit: (deployed ?? attempt?.after)?.paths ?? [],
+});
+
+/** Says why a stack whose files are fine cannot be deployed now. */
+export function whyNotNow(api: ApiContext, stack: string, link: Link): string | undefined {
+  const [state, now] = [api.driver.peer.state(), api.clock.wall()];
+  if (isStopped(state, stack)) return 'the stack is stopped';
+  const window = link.approval?.now ? undefined : policyOf(state, link).window;
+  const { opensAt = Infinity } = (window && windowAt(window, now)) ?? {};
+  if (window && opensAt > now)
+    return opensAt === Infinity ? 'its window never opens' : `its window opens at ${new Date(opensAt).toISOString()}`;
+  return whyWaiting(api, stack);
+}
+
+function send(
+  round: Round,
+  stack: string,
+  link: Link,
+  found: Found,
+  basis: number,
+  how: { handover?: Handover; permit?: Permit },
+) {
+  const { api, volumes, signal } = round;
+  const state = api.driver.peer.state();
+  // A live folder's guard against rm -r needs the path of the Compose file beside it.
+  const kept = found.hasLiveFolders ? stacks.get(state, stack)?.source : undefined;
+  const source = kept ?? `git ${join(link.repository, link.path)}`;
+  const keepStopped = stackTasks(state, stack).flatMap(({ spec, desired }) => (desired === 'stopped' ? spec.name : []));
+  const author = { by: `git:${link.repository} ${link.latest.commit.id.slice(0, 7)}`, origin: 'api' as const };
+  const { handover, permit } = how;
+  const ctx = { api: { ...api, permit }, volumes, author, signal, ...(handover && { handover }) };
+  const request = { ...found.request, source, basis, dryRun: handover === undefined };
+  return deployEdit(ctx, stack, { ...request, ...(keepStopped.length > 0 && { keepStopped }) });
+}
+
+/** The rights of a push: those of a token for the repository's stacks. Throws forbidden if the stack is read-only for that. */
+function permitOfPush({ api, lookups }: Round, stack: string, { repository }: Link): Permit {
+  const state = api.driver.peer.state();
+  const own = linksOf(state, repository).flatMap(([name, { deployed }]) => (deployed || name === stack ? name : []));
+  return permitOf({ stacks: own, state, lookups }, stack);
+}
+
+async function privilegeOf(round: Round, stack: string, link: Link, found: Found, basis: number) {
+  try {
+    return void (await send(round, stack, link, found, basis, { permit: permitOfPush(round, stack, link) }));
+  } catch (error) {
+    if (!hasCode(error, 'forbidden')) throw error;
+    return (error as Error).message;
+  }
+}
+
+function updateOf({ api }: Round, link: Link) {
+  const { approval } = link;
+  const { monitorMs, waitTimeoutMs, window } = { ...UPDATE_DEFAULTS, ...policyOf(api.driver.peer.state(), link) };
+  const windowEnd = window && !approval?.now ? windowAt(window, api.clock.wall())?.closesAt : undefined;
+  const request = { monitorMs, waitTimeoutMs, ...(approval?.force && { force: true }) };
+  return { request, ...(windowEnd !== undefined && { windowEnd }) };
+}
+
+/** Returns the verdict to record, or undefined if the deployment has recorded one. */
+async function carryOut(round: Round, stack: string, link: Link): Promise<Verdict | undefined> {
+  const { api, runner, source } = round;
+  const { state } = api.driver.peer;
+  const basis = presentRevision(state(), stack);
+  const { by: _, answered: _answered, ...choices } = link.approval ?? {};
+  const found = await runner.ask('compare', {
+    source,
+    known: knownStack(stack, link),
+    deployed: link.deployed,
+    choices,
+  });
+  // The cluster's variables may select other files than at the scan. The next round scans again.
+  if (found.after.digest !== link.latest.digest) return { state: 'pending', reason: 'its inputs have changed' };
+  const [after, { notes }] = [{ ...found.after, commit: link.latest.commit }, found];
+  const privilege = found.changesTasks ? await privilegeOf(round, stack, link, found, basis) : undefined;
+  const underDocker = hasServices(state(), stack) ? [] : await round.findUnderDocker(stack);
+  const verdict = decide(state(), stack, link, { ...found, privilege, underDocker });
+  const difference = sealDifference(api.dataKeys, stack, found.difference);
+  if (verdict.action === 'keep')
+    return verdict.state === 'failed'
+      ? { state: 'failed', reason: link.reason, difference }
+      : { state: 'deployed', reason: '' };
+  if (verdict.action === 'refuse') return { state: 'invalid', reason: fitted(verdict.reason) };
+  if (verdict.action === 'hold') return { state: 'held', reason: '', questions: verdict.questions, difference, notes };
+  const obstacle = verdict.action === 'deploy' ? whyNotNow(api, stack, link) : undefined;
+  if (obstacle !== undefined) return { state: 'waiting', reason: fitted(obstacle), difference, notes };
+  await runner.ask('upload', {});
+  const update = found.irreversible === undefined ? updateOf(round, link) : undefined;
+  let isCommitted = false;
+  const command: Handover['command'] = (deployment) => {
+    isCommitted = true;
+    return deployCommit.create(metaOf(api), {
+      stack,
+      stamp: link.stamp,
+      after,
+      notes,
+      deployment,
+      ...(update && { update }),
+    });
+  };
+  const permit = found.changesTasks && privilege === undefined && { permit: permitOfPush(round, stack, link) };
+  await send(round, stack, link, found, basis, { handover: { command, isGuarded: update !== undefined }, ...permit });
+  return isCommitted ? undefined : { state: 'deployed', reason: '', deployed: after, notes };
+}
+
+/** Resolves with false if the stack has to be compared again after a pause. */
+export async function deployStack(round: Round, stack: string, link: Link): Promise<boolean> {
+  const { api, signal } = round;
+  const revision = revisionOf(api.driver.peer.state(), stack);
+  const verdict = await carryOut(round, stack, link).catch((error: unknown): Verdict => {
+    signal.throwIfAborted();
+    return { state: mayPass(error) ? 'pending' : 'invalid', reason: fitted(describeError(error)) };
+  });
+  if (verdict === undefined) return true;
+  const isFinal = verdict.state !== 'pending';
+  // A stack that is held, for example, stays so while it cannot be compared.
+  if (!isFinal && (link.state !== 'pending' || link.reason === verdict.reason)) return false;
+  const body = { stack, stamp: link.stamp, ...verdict, ...(isFinal && { revision }) };
+  await commitAndApply(api, `stack ${stack}`, recordVerdict.create(metaOf(api), body));
+  return isFinal;
+}

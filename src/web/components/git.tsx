@@ -1,0 +1,88 @@
+import type { GitView, LinkDetail, LinkView } from '#features/applications/git/schemas.ts';
+import { NONE } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { useQuery } from '../state/query.ts';
+import { Action, Check } from './forms.tsx';
+import { Card, Facts, Link, Loaded, Notice, StateWithReason } from './layout.tsx';
+import { Table } from './table.tsx';
+
+const useGit = (): GitView | undefined => useQuery<GitView>('/v1/git').data;
+export const useGitLink = (stack: string): LinkView | undefined => useGit()?.items.find((one) => one.stack === stack);
+
+const commitText = (commit: LinkView['deployed']): string =>
+  commit ? `${commit.id.slice(0, 7)} ${commit.subject}` : NONE;
+
+/** The form carries the digest of what it shows, so a commit that arrives meanwhile is not approved unseen. */
+function Review({ stack }: { stack: string }) {
+  const query = useQuery<LinkDetail>(v1`/git/stacks/${stack}`, { everyMs: Number.POSITIVE_INFINITY });
+  return (
+    <Loaded query={query}>
+      {({ detail, difference, digest, policy }) => (
+        <>
+          <p>{detail}</p>
+          {difference && <pre>{difference}</pre>}
+          <input type="hidden" name="digest" value={digest} />
+          {policy.window && <Check name="now" label="Do not wait for the window (--now)" />}
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Decide({ link: { stack, state } }: { link: LinkView }) {
+  if (!['held', 'failed', 'waiting', 'down'].includes(state)) return null;
+  const approve = (form: FormData) =>
+    call('POST', v1`/git/stacks/${stack}/approve`, {
+      digest: form.get('digest'),
+      ...(form.has('now') && { now: true }),
+    });
+  return (
+    <Action label={state === 'failed' ? 'Try again' : 'Approve'} done="Approved" run={approve}>
+      <Review stack={stack} />
+    </Action>
+  );
+}
+
+export function StackGit({ stack }: { stack: string }) {
+  const link = useGitLink(stack);
+  if (link === undefined) return null;
+  return (
+    <Card title="Git" actions={<Decide link={link} />}>
+      <Facts
+        items={{
+          Folder: `${link.path} of ${link.repository}`,
+          Commit: commitText(link.deployed),
+          State: <StateWithReason state={link.state} reason={link.detail} />,
+        }}
+      />
+      {link.notes.length > 0 && <Notice tone="plain">{link.notes.join('\n')}</Notice>}
+    </Card>
+  );
+}
+
+export function Repositories() {
+  const { repositories = [], items = [] } = useGit() ?? {};
+  return repositories.map(({ name, url, commit, error, warnings }) => (
+    <Card
+      key={name}
+      title={`Repository ${name}`}
+      actions={
+        <Action label="Poll now" done="Poll requested" run={() => call('POST', v1`/git/repositories/${name}/poll`)} />
+      }
+    >
+      <Facts items={{ URL: url, 'Latest commit': commitText(commit) }} />
+      {(error || warnings.length > 0) && <Notice>{[error ?? [], warnings].flat().join('\n')}</Notice>}
+      <Table
+        rows={items.filter(({ repository }) => repository === name)}
+        id={({ stack }) => stack}
+        columns={{
+          Stack: ({ stack, deployed, state }) =>
+            deployed && state !== 'down' ? <Link to="stacks" name={stack} /> : stack,
+          Commit: ({ deployed }) => commitText(deployed),
+          State: ({ state, detail }) => <StateWithReason state={state} reason={detail} />,
+          Actions: (link) => <Decide link={link} />,
+        }}
+      />
+    </Card>
+  ));
+}
