@@ -18,8 +18,8 @@ PACKAGES=(
 )
 
 download apt-get install -y -qq --no-install-recommends "${PACKAGES[@]}" >/dev/null
-download micromamba create -q -y -p "$work/soak" --override-channels -c conda-forge 'traefik=3' seaweedfs
-ln -s "$work/soak/bin/traefik" "$work/soak/bin/weed" "$work/bin/"
+download micromamba create -q -y -p "$work/soak" --override-channels -c conda-forge 'traefik=3' seaweedfs gitea
+ln -s "$work/soak/bin/traefik" "$work/soak/bin/weed" "$work/soak/bin/gitea" "$work/bin/"
 download config/tooling/build-release.sh "$EARLIER_RELEASES"
 
 # These two come from Debian unstable, which can change any day. A failure should fail only the tests that need them.

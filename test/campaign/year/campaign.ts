@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { until } from '#chaos/scenario/until.ts';
 import { watchOverlaps } from '#test/fixtures/home.ts';
 import { asFinding, checkBackups, putBack, untilCalm } from './checks.ts';
-import { followUp, PLAYS, type Turn } from './commands.ts';
+import { followUp, PLAYS, settleGit, type Turn } from './commands.ts';
 import { STRIKES } from './faults.ts';
 import { INCIDENT_PLAYS } from './incidents.ts';
 import { Finding, type FindingKind, findGrowth, findLoss, type Rewind, type Usage } from './oracle.ts';
@@ -20,7 +20,7 @@ const CLEAN_UP_MS = 13 * 60_000;
 /** A deleted file is restored after every third step. */
 const PUT_BACK_EVERY = 3;
 
-export interface YearOptions extends SiteOptions, Choices {
+export interface YearOptions extends Omit<SiteOptions, 'followsGit'>, Choices {
   /** Whether it waits at the end for spare copies and containers to go. */
   readonly checksCleanUp: boolean;
   readonly keep: boolean;
@@ -43,11 +43,11 @@ export interface YearReport {
 
 type Rewinds = Map<string, Rewind[]>;
 
-/** A command may fail only if it meets a fault. Returns the project whose data it may have replaced. */
-async function play(site: Site, step: Step, rewinds: Rewinds): Promise<string | undefined> {
+/** A command may fail only if it meets a fault. Returns the tasks whose data it may have replaced. */
+async function play(site: Site, step: Step, rewinds: Rewinds): Promise<string[]> {
   const { kind, from, project, fault } = step;
   let struck: Promise<unknown> | undefined;
-  let restored: string | undefined;
+  const restored: string[] = [];
   const arm = async (): Promise<void> => {
     if (fault === undefined || struck !== undefined) return;
     struck = delay(fault.afterMs).then(() => STRIKES[fault.kind](site, fault.machine, step));
@@ -56,8 +56,9 @@ async function play(site: Site, step: Step, rewinds: Rewinds): Promise<string | 
   const turn: Turn = {
     ...{ ...step, site, arm },
     run: (...args) => arm().then(() => site.must(from, args, project)),
+    expectBranches: () => void restored.push(`${project}-app`, `${project}-db`),
     expectRewind: (leastCount) => {
-      restored = project;
+      restored.push(`${project}-app`);
       rewinds.set(project, [{ fromMs: Date.now(), toMs: Number.POSITIVE_INFINITY, leastCount }]);
     },
   };
@@ -70,6 +71,7 @@ async function play(site: Site, step: Step, rewinds: Rewinds): Promise<string | 
     await until(next.join(' '), FOLLOW_UP_MS, () => site.must(from, next, project).then(() => true), 3000).catch(
       asFinding('failed'),
     );
+  await settleGit(turn).catch(asFinding('failed'));
   return restored;
 }
 
@@ -116,7 +118,7 @@ function checkSafety(
 /** Stops at the first finding. Throws if the home cannot be set up. */
 export async function runYear(options: YearOptions): Promise<YearReport> {
   const { seed, machines, log } = options;
-  const site = new Site(options);
+  const site = new Site({ ...options, followsGit: options.kinds.some((kind) => kind.endsWith('push')) });
   const steps: YearReport['steps'][number][] = [];
   const report = (): YearReport => {
     const acknowledged = site.home.names.reduce((sum, name) => sum + site.home.writesOf(name).length, 0);

@@ -38,17 +38,17 @@ export async function listBackups(site: Site): Promise<BackupView[]> {
 
 export const acknowledged = (site: Site, project: string): number => site.home.writesOf(project).at(-1)?.count ?? 0;
 
-/** The owner discards the branches that a restore of `project` has made. No other step replaces data. */
-async function checkBranches(site: Site, host: number, restored: string | undefined): Promise<void> {
+/** The owner discards the branches that a restore or a rollback of these tasks has made. No other step replaces data. */
+async function checkBranches(site: Site, host: number, restored: readonly string[]): Promise<void> {
   for (const { kind, task, id, reason } of await listBackups(site)) {
     if (kind !== 'branch') continue;
-    if (task !== `${restored}-app`) throw new Finding('branch', `${task} has the branch ${id}: ${reason}`);
+    if (!restored.includes(task)) throw new Finding('branch', `${task} has the branch ${id}: ${reason}`);
     await site.cli(host, ['volume', 'discard', '--yes', task, id]);
   }
 }
 
 /** Waits until every project answers, and `status` on `host` has neither a problem nor an operation. */
-export async function untilCalm(site: Site, host: number, restored?: string): Promise<void> {
+export async function untilCalm(site: Site, host: number, restored: readonly string[] = []): Promise<void> {
   let calmSince = Date.now();
   let said = '';
   const isCalm = async (): Promise<boolean> => {

@@ -5,7 +5,7 @@ import { createRng } from '#model/random.ts';
 /** An owner's commands. Every second one meets a fault. */
 export const COMMANDS = [
   ...['drain', 'move', 'restart', 'edit', 'down-up', 'stop-start', 'put-back', 'restore', 'backup'],
-  ...['verify', 'keys', 'rebalance', 'copies', 'update', 'offsite'],
+  ...['verify', 'keys', 'rebalance', 'copies', 'update', 'offsite', 'push', 'bad-push'],
 ] as const;
 export const FAULTS = ['power', 'blink', 'cable', 'switch', 'engine', 'site', 'full-disk', 'clock'] as const;
 /** Steps that bring their own fault. */

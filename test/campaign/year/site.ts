@@ -1,4 +1,4 @@
-import { appendFileSync, cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { nodeName } from '#chaos/scenario/fleet.ts';
 import { peerDataDir } from '#chaos/scenario/host-peer.ts';
@@ -6,6 +6,7 @@ import type { ExecResult } from '#chaos/scenario/hosts/types.ts';
 import { apiSocket } from '#chaos/scenario/peer-command.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { Fleet } from '#test/fixtures/fleet.ts';
+import { GitServer } from '#test/fixtures/git-server.ts';
 import { Home } from '#test/fixtures/home.ts';
 import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
 import { Registry } from '#test/fixtures/registry.ts';
@@ -23,9 +24,11 @@ export interface SiteOptions {
   readonly dir: string;
   readonly prefix: string;
   readonly subnet: string;
+  /** The projects follow a repository. Release 0.6.0 cannot do that. */
+  readonly followsGit: boolean;
 }
 
-/** An adopted home on two or three machines. One more host has the client and the registry, and a shared folder stands for a NAS. */
+/** An adopted home on two or three machines. One more host has the client, the registry and the git server, and a shared folder stands for a NAS. */
 export class Site {
   readonly lab: HostLab;
   readonly fleet: Fleet;
@@ -35,6 +38,7 @@ export class Site {
   readonly #outside: string;
   readonly #clocks = new Map<number, ShiftedClock>();
   #registry: Registry | undefined;
+  #git: GitServer | undefined;
   #program: Buffer = Buffer.alloc(0);
 
   constructor(options: SiteOptions) {
@@ -96,6 +100,7 @@ export class Site {
       '--schedule',
       '1m',
     ]);
+    if (this.#options.followsGit) await this.#followGit();
     await this.must(1, ['offsite', 'now']);
     await home.startClient(machines, false);
     await lab.flush(1);
@@ -107,6 +112,26 @@ export class Site {
     await this.lab.down();
     await this.#registry?.stop();
     rmSync(this.#outside, { recursive: true, force: true });
+  }
+
+  async #followGit(): Promise<void> {
+    const outside = this.machines.length + 1;
+    this.#git = new GitServer(this.path('git'));
+    const { url, command, flags } = this.#git.https(this.lab.address(outside), 8443);
+    const { logFile } = await this.lab.spawn(outside, 'git', command);
+    await until('the git server listens', 60_000, async () => readFileSync(logFile, 'utf8').includes('listening'));
+    this.commit('Add the projects');
+    await this.must(1, ['git', 'add', 'home', url, ...flags, '--monitor', '3s']);
+  }
+
+  /** Pushes the projects' files as they are in their folders. */
+  commit(subject: string): void {
+    const files = this.home.names.map((name) => `${name}/compose.yaml`);
+    const id = this.#git?.push(
+      subject,
+      Object.fromEntries(files.map((one) => [one, readFileSync(this.path('projects', one))])),
+    );
+    if (id !== undefined) this.note(`commit ${id.slice(0, 7)}: ${subject}`);
   }
 
   async pushVersion(version: number): Promise<void> {
