@@ -275,6 +275,8 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
         : OK;
     }
     case 'retry': {
+      // If no further attempt is applied, a rollback of the previous update would take these specs for its own.
+      replaceSpecs(earlierSpecs, change, stack, []);
       const deadline = Math.max(update.deadline, at + update.request.waitTimeoutMs);
       return save(change, stack, {
         ...begun,
