@@ -174,7 +174,10 @@ function followUpdate(change: Change, stack: string, link: Link, update: Update)
   if (isUnderWay(update)) {
     // After a later commit that changed no container, a rollback takes that commit back too.
     const attempt = { ...link.attempt, update: update.id, after: link.deployed ?? after };
-    if (link.state !== 'deploying') saveLink(change, stack, { ...withoutVerdict(link), attempt, state: 'deploying' });
+    const undone = link.deployed && link.deployed.digest !== after.digest ? [after.digest] : [];
+    const failed = [...new Set([...link.failed, ...undone])].slice(-GIT_LIMITS.failedDigests);
+    if (link.state !== 'deploying')
+      saveLink(change, stack, { ...withoutVerdict(link), attempt, failed, state: 'deploying' });
     return;
   }
   if (link.state !== 'deploying') return;

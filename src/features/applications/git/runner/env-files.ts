@@ -20,6 +20,9 @@ export function variablesIn(text: string): Map<string, string> | undefined {
   });
 }
 
+/** The names that a file sets. Its references are not resolved, since they may need variables from elsewhere. */
+export const namesIn = (text: string): string[] | undefined => variablesIn(text.replaceAll('$', '_'))?.keys().toArray();
+
 export const partFromGit = (stored: string): string => stored.split(MARKER).at(-1) ?? '';
 
 const quoted = (value: string): string =>
@@ -35,11 +38,11 @@ const quoted = (value: string): string =>
  * above the marker, so a variable that a commit deletes does not stay.
  */
 export function withClusterVariables(fromGit: string, stored: string, wasFromGit: boolean): string {
-  const own = variablesIn(fromGit);
+  const own = namesIn(fromGit);
   const [clusterPart = '', ...rest] = stored.split(MARKER);
   // A file with mistakes stays as it is, so that the error has the line number in git.
   if (own === undefined || (wasFromGit && rest.length === 0)) return fromGit;
-  const kept = [...(variablesIn(clusterPart) ?? [])].filter(([name]) => !own.has(name));
+  const kept = [...(variablesIn(clusterPart) ?? [])].filter(([name]) => !own.includes(name));
   if (kept.length === 0) return fromGit;
   return [...kept.map(([name, value]) => `${name}=${quoted(value)}\n`), MARKER, fromGit].join('');
 }

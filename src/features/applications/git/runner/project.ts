@@ -11,7 +11,7 @@ import type { ProjectView } from '#features/applications/compose/schemas.ts';
 import { deployedTasksOf } from '#features/data/project-volumes/client.ts';
 import { type MountPlan, planMounts } from '#features/data/project-volumes/document.ts';
 import type { Checkout } from './checkout.ts';
-import { variablesIn, withClusterVariables } from './env-files.ts';
+import { namesIn, withClusterVariables } from './env-files.ts';
 import type { KnownStack, Source } from './protocol.ts';
 
 const tools = await loadProjectTools();
@@ -117,7 +117,7 @@ export class GitProject {
     const envFiles = present(inFolder(kept.envFiles));
     const inGit = (envFiles.length > 0 ? envFiles : inFolder(['.env']))
       .filter((path) => isWithin(path, this.#checkout.root))
-      .flatMap((path) => [...(variablesIn(this.#fromGit(path)?.toString() ?? '')?.keys() ?? [])]);
+      .flatMap((path) => namesIn(this.#fromGit(path)?.toString() ?? '') ?? []);
     // Variables of the shell would win over the files.
     const environment = Object.fromEntries(Object.entries(kept.variables).filter(([name]) => !inGit.includes(name)));
     return {
