@@ -91,6 +91,8 @@ export const Deployed = Closed({
 });
 export type Deployed = Static<typeof Deployed>;
 
+const Attempt = Closed({ update: Whole(), after: Deployed, before: Type.Optional(Deployed) });
+
 export const Choices = Closed({
   force: Type.Optional(Type.Boolean({ description: 'also take an image that would no longer find its volumes' })),
   now: Type.Optional(Type.Boolean({ description: 'do not wait for the window' })),
@@ -126,13 +128,17 @@ export const Link = Closed({
   latest: Inputs,
   deployed: Type.Optional(Deployed),
   /** The last update from git, and what was deployed before it. */
-  attempt: Type.Optional(Closed({ update: Whole(), after: Deployed, before: Type.Optional(Deployed) })),
+  attempt: Type.Optional(Attempt),
+  /** The attempt before it, while that is still the one that a person could roll back. */
+  earlierAttempt: Type.Optional(Attempt),
   /** The digests that have failed or were rolled back. */
   failed: Type.Array(Digest, { maxItems: GIT_LIMITS.failedDigests }),
   /** The stack's revision at the last comparison. It is absent while another comparison is due. */
   comparedRevision: Type.Optional(Whole()),
-  /** The stack existed before git had it. `unclaimed`: nobody has agreed yet that this repository may change it. */
-  existed: Type.Optional(Type.Enum(['claimed', 'unclaimed'])),
+  /** The stack existed before git had it, or was taken down since. */
+  existed: Type.Optional(Type.Literal(true)),
+  /** The repository may take over a stack of this name: it had the folder when an admin added it, or has deployed the stack. */
+  isClaimed: Type.Optional(Type.Literal(true)),
   isMissing: Type.Optional(Type.Literal(true)),
   policy: Type.Optional(Policy),
   /** It holds for the latest digest only. `answered` has digests of the questions that the person was shown. */

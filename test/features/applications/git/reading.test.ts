@@ -505,8 +505,7 @@ describe("the cluster's variables", () => {
     expect(merged('URL=db://${KEY:?}@db\n', 'KEY=secret\n', false)).toEqual({ KEY: 'secret', URL: 'db://secret@db' });
   });
 
-  // A known fault: the stored text is expanded without the project's variables.
-  test.fails("keep their references to the project's variables", () => {
+  test("keep their references to the project's variables", () => {
     expect(withClusterVariables('A=1\n', 'URL=db://$KEY@db\n', false)).toContain('db://$KEY@db');
   });
 

@@ -274,8 +274,7 @@ describe('files that', () => {
     expect([h.compare(), h.view().state]).toEqual(['keep', 'failed']);
   });
 
-  // A known fault: the skipped update has replaced the link's `attempt`, so the link does not follow the rollback.
-  test.fails('were rolled back after a later commit was skipped no longer count as deployed', () => {
+  test('were rolled back after a later commit was skipped no longer count as deployed', () => {
     const h = linked();
     h.deploy(2);
     h.push(3);
@@ -415,7 +414,7 @@ describe('a stack', () => {
     const h = home();
     h.push({ blog: 1 });
     h.push({ blog: 1, shop: 1 });
-    expect([h.compare(), h.link().questions]).toEqual(['hold', [expect.stringContaining('before git did')]]);
+    expect([h.compare(), h.link().questions]).toEqual(['hold', [expect.stringContaining('that did not come from git')]]);
     h.approve();
     expect([h.compare(), ...h.summary()]).toEqual(['link', 'deployed', 1, 'app:1']);
     expect(h.deploy(2)).toBe('completed');

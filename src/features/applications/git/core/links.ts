@@ -47,7 +47,7 @@ function withLink(change: Change, target: { stack: string; stamp?: number }, run
 function withDeployed(before: Link, deployed: Deployed): Link {
   const { approval: _, ...link } = withoutVerdict(before);
   const failed = link.failed.filter((digest) => digest !== deployed.digest);
-  return { ...link, deployed, failed, state: 'deployed', reason: '', ...(link.existed && { existed: 'claimed' }) };
+  return { ...link, deployed, failed, state: 'deployed', reason: '', isClaimed: true };
 }
 
 /** Records the result of a comparison that deploys nothing. Without `revision`, the comparison is repeated. */
@@ -102,7 +102,14 @@ export const deployCommit = defineCommand({
         change,
         stack,
         attempt && begun.edit?.id === deployment.id
-          ? { ...withoutVerdict(link), attempt, state: 'deploying', reason: '' }
+          ? {
+              ...withoutVerdict(link),
+              ...(link.attempt && { earlierAttempt: link.attempt }),
+              attempt,
+              isClaimed: true,
+              state: 'deploying',
+              reason: '',
+            }
           : { ...withDeployed(link, after), comparedRevision: revisionOf(state, stack) },
       );
       audit(change, stack, link);
@@ -161,7 +168,7 @@ export const importLink = defineCommand({
   name: 'git.import-link',
   since,
   schema: Closed({ stack: StackName, link: Link }),
-  apply: (change, { stack, link: { attempt: _, approval: _approval, ...link } }) => {
+  apply: (change, { stack, link: { attempt: _, earlierAttempt: _earlier, approval: _approval, ...link } }) => {
     if (links.get(change.state, stack) === undefined) saveLink(change, stack, followLatest(link));
     return OK;
   },
@@ -183,13 +190,14 @@ function followUpdate(change: Change, stack: string, link: Link, update: Update)
   if (link.state !== 'deploying') return;
   const isInPlace = update.applied !== undefined && update.rollback === undefined;
   const hasFailed = !update.isPostponed && !(isInPlace && update.state !== 'paused');
-  const { deployed: _, ...rest } = link;
+  const { deployed: _, earlierAttempt, ...rest } = link;
   const deployed = isInPlace ? after : before;
   const failed = [...new Set([...link.failed, ...(hasFailed ? [after.digest] : [])])].slice(-GIT_LIMITS.failedDigests);
-  const next: Link = { ...rest, ...(deployed && { deployed }), failed };
+  const undoable = update.applied === undefined && earlierAttempt && { attempt: earlierAttempt };
+  const next: Link = { ...rest, ...(deployed && { deployed }), ...undoable, failed };
   const settled = { comparedRevision: revisionOf(change.state, stack) };
-  if (link.latest.digest !== after.digest || update.isPostponed || (update.state === 'superseded' && isInPlace))
-    saveLink(change, stack, followLatest(next));
+  const isOpen = update.isPostponed || (update.state === 'superseded' && isInPlace);
+  if (link.latest.digest !== after.digest || isOpen) saveLink(change, stack, followLatest(next));
   else if (hasFailed)
     saveLink(change, stack, { ...next, ...settled, state: 'failed', reason: fitted(outcomeOf(update)) });
   else saveLink(change, stack, { ...withDeployed(next, after), ...settled });
@@ -221,6 +229,6 @@ export const outcomeHook: ApplyHook = {
     if (removed === undefined) return;
     const { approval: _, ...link } = removed;
     if (link.isMissing) links.delete(change, name);
-    else saveLink(change, name, { existed: 'claimed', ...(link.state === 'failed' ? link : followLatest(link)) });
+    else saveLink(change, name, { existed: true, ...(link.state === 'failed' ? link : followLatest(link)) });
   },
 };

@@ -91,18 +91,21 @@ function linkStack(change: Change, scan: Scan, { stack, path, digest }: FoundSta
   const before = links.get(change.state, stack);
   if (before === undefined) {
     const exists = presentRevision(change.state, stack) > 0 || hasServices(change.state, stack);
-    const existed = exists && { existed: scan.isFirstScan ? ('claimed' as const) : ('unclaimed' as const) };
+    const existed = {
+      ...(exists && { existed: true as const }),
+      ...(scan.isFirstScan && { isClaimed: true as const }),
+    };
     const link = { repository, path, latest: { digest, commit }, failed: [], stamp: 0, changedAt: change.at };
     saveLink(change, stack, { ...link, ...existed, state: 'pending', reason: '' });
     return [];
   }
   if (before.repository !== repository)
     return [fitted(`${path} is ignored, since stack ${stack} follows the repository ${before.repository}`)];
-  const { isMissing, ...link } = { ...before, path };
+  const { isMissing, ...link } = { ...before, path, ...(scan.isFirstScan && { isClaimed: true as const }) };
   if (digest !== link.latest.digest) {
     const { approval: _, ...next } = { ...link, latest: { digest, commit } };
     saveLink(change, stack, link.state === 'deploying' ? next : followLatest(next));
-  } else if (scan.comparesAgain.includes(link.state)) {
+  } else if (scan.comparesAgain.includes(link.state) || link.isClaimed !== before.isClaimed) {
     const { comparedRevision: _, ...next } = link;
     saveLink(change, stack, next);
   } else if (isMissing || path !== before.path) saveLink(change, stack, link);
@@ -159,8 +162,7 @@ export const recordPoll = defineCommand({
     markMissing(change, context, stacks);
     fetchStates.put(change, name, {
       ...{ ...fetched, ...failure, warnings: warnings.slice(0, GIT_LIMITS.questions) },
-      // An empty repository may get its first stacks later.
-      isFirstScan: before.isFirstScan && stacks.length === 0,
+      isFirstScan: false,
       head: { id, commit, at: isNew ? change.at : (before.head?.at ?? change.at) },
     });
     return OK;

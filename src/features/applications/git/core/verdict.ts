@@ -39,8 +39,9 @@ export type Verdict =
 function questionsAboutFiles(state: ClusterState, stack: string, link: Link, found: Comparison): (string | false)[] {
   const { deployed } = link;
   return [
-    link.existed === 'unclaimed' &&
-      `the cluster had a stack ${stack} before git did; once it is linked, whoever can push can change it and read its secrets`,
+    !link.isClaimed &&
+      (link.existed ?? hasServices(state, stack)) &&
+      `the cluster has a stack ${stack} that did not come from git; once it is linked, whoever can push can change it and read its secrets`,
     found.isDrifted &&
       (found.changesTasks || deployed?.digest === link.latest.digest) &&
       `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit`,
@@ -53,7 +54,7 @@ function questionsAboutFiles(state: ClusterState, stack: string, link: Link, fou
 
 function questionsAboutTasks(state: ClusterState, stack: string, link: Link, found: Comparison): (string | false)[] {
   const { irreversible, privilege, underDocker = [] } = found;
-  const isNew = link.deployed === undefined && link.existed === undefined;
+  const isNew = link.deployed === undefined && link.existed === undefined && !hasServices(state, stack);
   const missing = linksOf(state, link.repository).flatMap(([name, { isMissing }]) => (isMissing ? name : []));
   return [
     link.deployed === undefined && hasServices(state, stack) && "git's files differ from what the stack runs",

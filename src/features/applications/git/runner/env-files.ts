@@ -25,13 +25,21 @@ export const namesIn = (text: string): string[] | undefined => variablesIn(text.
 
 export const partFromGit = (stored: string): string => stored.split(MARKER).at(-1) ?? '';
 
-const quoted = (value: string): string =>
-  /^[\w@%+=:,./-]*$/.test(value)
-    ? value
-    : `"${value
-        .replace(/["\\$]/g, '\\$&')
-        .replaceAll('\n', '\\n')
-        .replaceAll('\r', '\\r')}"`;
+/** Splits a file into its assignments, as they are written. A quoted value may have several lines. */
+function assignmentsIn(text: string): { name: string; text: string }[] {
+  const assignments: { name: string; text: string }[] = [];
+  let open = '';
+  for (const line of text.replace(/^\ufeff/, '').split(/\r\n?|\n/)) {
+    open += `${line}\n`;
+    const names = namesIn(open);
+    if (names === undefined) continue;
+    // A name without a value takes the project's variable.
+    const name = names[0] ?? /^\s*(?:export\s+)?([^\s#]+)\s*$/.exec(open)?.[1];
+    if (name !== undefined) assignments.push({ name, text: open });
+    open = '';
+  }
+  return assignments;
+}
 
 /**
  * Adds to git's text the variables that only the cluster has. If the stored file has come from git before, these are the ones
@@ -42,7 +50,9 @@ export function withClusterVariables(fromGit: string, stored: string, wasFromGit
   const [clusterPart = '', ...rest] = stored.split(MARKER);
   // A file with mistakes stays as it is, so that the error has the line number in git.
   if (own === undefined || (wasFromGit && rest.length === 0)) return fromGit;
-  const kept = [...(variablesIn(clusterPart) ?? [])].filter(([name]) => !own.includes(name));
-  if (kept.length === 0) return fromGit;
-  return [...kept.map(([name, value]) => `${name}=${quoted(value)}\n`), MARKER, fromGit].join('');
+  let kept = '';
+  // An assignment that git replaces stays too if a later one refers to it.
+  for (const { name, text } of assignmentsIn(clusterPart).reverse())
+    if (!own.includes(name) || kept.includes(`$${name}`) || kept.includes(`\${${name}`)) kept = text + kept;
+  return kept === '' ? fromGit : kept + MARKER + fromGit;
 }

@@ -73,6 +73,8 @@ export class Clone {
         GIT_SSH_VARIANT: 'ssh',
         GIT_USER: username,
         GIT_TOKEN: token ?? '',
+        // Plain HTTP is only for this machine, so a proxy must not see it.
+        ...(protocol === 'http' && { no_proxy: '*', NO_PROXY: '*' }),
       },
       settings: [
         // Another server, to which this one redirects, does not get the token.

@@ -120,7 +120,7 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Verdic
   const difference = sealDifference(api.dataKeys, stack, found.difference);
   if (verdict.action === 'keep')
     return verdict.state === 'failed'
-      ? { state: 'failed', reason: link.reason, difference }
+      ? { state: 'failed', reason: link.reason || 'its update is paused', difference }
       : { state: 'deployed', reason: '' };
   if (verdict.action === 'refuse') return { state: 'invalid', reason: fitted(verdict.reason) };
   if (verdict.action === 'hold') return { state: 'held', reason: '', questions: verdict.questions, difference, notes };

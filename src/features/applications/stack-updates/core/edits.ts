@@ -152,7 +152,8 @@ export function applyEdit(change: Change, { edit, lent }: Update & { readonly ed
 /** Says why the specs from before the edit cannot run again. */
 export function whyNotUndoable(state: ClusterState, stack: string, edit: Edit): string | undefined {
   const specs = specsIn(earlierSpecs, state, stack);
-  if (specs.length < namesWith(edit, 'update', 'remove').length) return 'it was taken down since that update';
+  if (specs.length < namesWith(edit, 'update', 'remove').length)
+    return 'it was taken down since that update, or a later one had begun to change it';
   const missing = specs.flatMap(referencesOf).find(({ kind, source }) => !hasSecret(state, kind, source));
   return missing && `the ${missing.kind} ${missing.source} from before the update has been removed`;
 }

@@ -28,7 +28,12 @@ export const describeCommit = ({ id, subject }: Commit): string => `commit ${id.
 /** Describes an update in one or two sentences, for events, alerts, the command line and the page. */
 export function describeUpdate(stack: string, update: Update): string {
   const { state, reason, applied, rollback, edit } = update;
-  const what = listed(changedTasks(update).flatMap(({ service }) => service || []));
+  const all = changedTasks(update).flatMap(({ service }) => service || []);
+  const absent = state === 'completed' ? undefined : state === 'restarting' ? 'create' : 'remove';
+  const present = all.filter(
+    (name) => !edit?.changes.some(({ service, action }) => service === name && action === absent),
+  );
+  const what = listed(present) || 'its services';
   const withData = rollback?.withData && applied?.backups.length ? ', with the data from before' : '';
   const because = reason && `: ${reason}`;
   const commit = edit?.commit && describeCommit(edit.commit);
