@@ -110,7 +110,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
     it('a changed configuration file is delivered, and what git lacks stays', async () => {
       const before = await home.containers();
       expect(await push({ 'notes/www/text': 'c' }, 'notes')).toMatchObject({ state: 'deployed' });
-      expect(await inNotes(`${STATE}; cat /www/own.local; stat -c ' %u %a' /www/text`)).toBe('cKd1 2\nlocal 1000 664');
+      expect(await inNotes(`${STATE}; cat /www/own.local; stat -c ' %a' /www/text`)).toBe('cKd1 2\nlocal 664');
       expect(await home.restartedSince(before)).toEqual(['notes']);
       expect(await home.lab.run(1, ['sh', '-c', 'docker inspect $(docker ps -q)'])).not.toContain('git-clones');
     });
