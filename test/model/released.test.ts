@@ -98,6 +98,9 @@ describe('the current schemas', () => {
       'certificate.set-own.certificate.sealedKey',
       'keys.rotate.rotation.sealedKey',
       'keys.rotate.targets.sealed',
+      'git.put.repository.sealed',
+      'git.compared.difference',
+      'git.import-link.link.difference',
     ]);
   });
 });

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { HostProcess } from '#chaos/scenario/hosts/types.ts';
 import type { StackFiles } from '#features/applications/compose/schemas.ts';
+import type { GitView } from '#features/applications/git/schemas.ts';
 import { report } from '#test/fixtures/example-cluster.ts';
 import { GitHome, siteProject } from '#test/fixtures/git-home.ts';
 import { type Files, GIT_NEEDS, writeFiles } from '#test/fixtures/git-server.ts';
@@ -246,6 +247,21 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       });
       expect(await home.must('git ls --quiet')).toBe('notes\nsite\n');
       expect(await home.restartedSince(before)).toEqual([]);
+    });
+
+    it("a commit that is too large is reported, and a server's webhook brings its correction", async () => {
+      const { server: git, cluster } = home;
+      const error = async () => (await cluster.fleet.request<GitView>('GET', '/v1/git')).repositories[0]?.error;
+      git.push(
+        'Too much',
+        Object.fromEntries(Array.from({ length: 257 }, (_, i) => [`big/${i}`, 'x'.repeat(2 ** 20)])),
+      );
+      expect(await home.cli('git sync')).toMatchObject({ code: 1, stderr: expect.stringContaining('256 MiB') });
+      expect(await error()).toBeTruthy();
+      git.git('rm', '-rq', 'big');
+      git.push('Less', {});
+      await cluster.fleet.request('POST', '/v1/git/repositories/home/poll', { ref: 'refs/heads/main', commits: [] });
+      await expect.poll(error, { timeout: 30_000 }).toBeFalsy();
     });
 
     it('a refused token is tried once for each poll, and a restart needs no server', async () => {

@@ -14,7 +14,7 @@ import { shopProject, shopVersions } from '#test/fixtures/shop-versions.ts';
 // the data is judged by its record. The tests build on each other. The soak has ten stacks, and repeats the story over HTTPS.
 
 const WAIT = { timeout: 240_000, interval: 200 };
-const isSoak = process.env.TASKORG_TEST_SOAK === '1';
+const isSoak = !lacks('soak');
 const SITES = Array.from({ length: isSoak ? 9 : 2 }, (_, i) => `site${i + 1}`);
 
 describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REGISTRY_NEEDS, ...GIT_NEEDS))(

@@ -4,6 +4,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import type { AuditEntry } from '#features/cluster/api-access/model.ts';
 import type { StackFiles } from '#features/applications/compose/schemas.ts';
+import type { UpdateView } from '#features/applications/stack-updates/model.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { accessibilityProblems, editorText, launchBrowser } from '#test/fixtures/browser.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
@@ -248,6 +249,18 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await deploy();
     expect((await stored()).files).toContainEqual({ path: 'cache.env', role: 'env', text: 'SIZE=1' });
     expect((await specOf('shop-cache')).env).toHaveProperty('SIZE');
+  });
+
+  it.skipIf(lacks('soak'))('begins an update with the edited files', async () => {
+    const updates = async () => (await api<{ items: UpdateView[] }>('GET', '/stacks/shop/updates')).items;
+    await follow('Edit');
+    await see('Nothing changes.');
+    await typeAtEndOf('nginx:1.27', 1, '9');
+    await step('web', 'replace');
+    await page.getByRole('checkbox', { name: 'Deploy as an update' }).check();
+    await checkView('update');
+    await deploy();
+    expect(await updates()).toMatchObject([{ edits: [{ service: 'web', action: 'update' }] }]);
   });
 
   it.skipIf(lacks('soak'))('lists a removed stack, and deploys it again', async () => {

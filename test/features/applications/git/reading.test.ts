@@ -24,6 +24,7 @@ import { protocolOf } from '#features/applications/git/url.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { freePort } from '#test/fixtures/free-port.ts';
 import { type Files, GIT_NEEDS, GIT_TOKEN, GitServer, writeFiles } from '#test/fixtures/git-server.ts';
+import { isRoot } from '#test/fixtures/edited-trees.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
 const KEYS = [new Uint8Array(32)];
@@ -525,7 +526,6 @@ describe("the cluster's variables", () => {
 });
 
 describe.skipIf(lacks('program:git'))('a bind from git', () => {
-  const isRoot = process.getuid?.() === 0;
   let [real, deployed, outside] = ['', '', ''];
   const stat = (path: string) => fs.lstatSync(join(real, path));
   beforeAll(async () => {
@@ -577,6 +577,6 @@ describe.skipIf(lacks('program:git'))('a bind from git', () => {
   test('follows no link on either side', () => {
     expect([fs.readlinkSync(join(real, 'link.local')), stat('was-link').isDirectory()]).toEqual(['nowhere', true]);
     const { mode, uid } = fs.statSync(outside);
-    expect([fs.readdirSync(outside), mode & 0o777, uid]).toEqual([[], 0o700, process.getuid?.()]);
+    expect([fs.readdirSync(outside), mode & 0o777, uid]).toEqual([[], 0o700, fs.statSync(newDirectory()).uid]);
   });
 });

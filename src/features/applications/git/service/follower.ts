@@ -36,6 +36,8 @@ export class Follower {
   readonly #comparison = { at: 0, failures: 0 };
   /** The last request for a poll that a round has begun with. */
   #requested = 0;
+  /** The last commit that was too large. It is downloaded and read again only on request. */
+  #tooLarge: { id: string; cause: unknown } | undefined;
 
   constructor(name: string, deps: Dependencies, paths: Paths) {
     this.#name = name;
@@ -129,6 +131,7 @@ export class Follower {
           signal.throwIfAborted();
           // A power cut may have damaged the clone.
           if (!hasCode(cause, 'too_large')) await clone.discard();
+          else this.#tooLarge = { id: head.id, cause };
           this.#schedule(this.#poll, false, repository.pollMs);
           await record({ ...outcome, error: fitted(describeError(cause)) });
           throw cause;
@@ -162,7 +165,16 @@ export class Follower {
       const id = await clone.poll();
       const isNew = id !== fetched.head?.id || fetched.error !== undefined;
       const isNeeded = isNew || isRequested || this.#dueStacks().length > 0;
-      if (isNeeded && (await clone.head())?.id !== id) await clone.fetch(id);
+      if (isRequested) this.#tooLarge = undefined;
+      if (id === this.#tooLarge?.id) {
+        this.#schedule(this.#poll, true, repository.pollMs);
+        return { head: await recorded(), error: fitted(describeError(this.#tooLarge.cause)) };
+      }
+      if (isNeeded && (await clone.head())?.id !== id)
+        await clone.fetch(id).catch((cause: unknown) => {
+          if (hasCode(cause, 'too_large')) this.#tooLarge = { id, cause };
+          throw cause;
+        });
       this.#schedule(this.#poll, true, repository.pollMs);
       return { head: isNeeded ? await clone.head() : undefined, isNew };
     } catch (cause) {
