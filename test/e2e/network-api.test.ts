@@ -109,6 +109,7 @@ it('enforces the role of every route in the OpenAPI document', async () => {
   expect(changes('viewer')).toEqual([
     'DELETE /v1/devices/{id}',
     'DELETE /v1/session',
+    'POST /v1/git/repositories/{name}/poll',
     'POST /v1/session/password',
     'POST /v1/sign-in-codes',
     'POST /v1/sign-in-links',
