@@ -29,6 +29,8 @@ export async function buildWeb(target) {
     const { build } = await import('vite');
     await build({
       root: ROOT,
+      // A reverse proxy may serve the page below a path.
+      base: './',
       configFile: false,
       logLevel: 'warn',
       oxc: { jsx: { runtime: 'automatic', importSource: 'preact', development: false } },

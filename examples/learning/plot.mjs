@@ -9,6 +9,9 @@ const [url = 'http://127.0.0.1:8600', file = 'accuracy.svg'] = process.argv.slic
 const COLORS = { federated: '#0b62a4', gossip: '#b85400' };
 const CHANCE = 0.1;
 const points = [];
+/** A parent process can name events, which are drawn as vertical lines. */
+const marks = [];
+process.on('message', (text) => marks.push({ seconds: performance.now() / 1000, text }));
 
 function drawSvg() {
   const end = Math.ceil(points.at(-1).seconds / 10) * 10;
@@ -24,6 +27,7 @@ function drawSvg() {
     ...Object.entries(COLORS).map(([method, color], i) => label(570 + 95 * i, 22, `● ${method}`, color)),
     ...ticks.map((i) => rule(i / 5, `${20 * i}%`) + label(x((end * i) / 5), 302, `${(end * i) / 5} s`)),
     rule(CHANCE, 'chance'),
+    ...marks.map(({ seconds, text }) => `<path d="M${x(seconds)} 40V230" stroke="#888" stroke-dasharray="4"/>${label(x(seconds), 246, text)}`),
     ...points.map((one) => `<circle cx="${x(one.seconds)}" cy="${y(one.share)}" r="3.5" fill="${COLORS[one.method]}"/>`),
     '</svg>\n',
   ].join('\n');

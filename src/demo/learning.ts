@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -26,7 +26,10 @@ export async function showLearning(cluster: LocalCluster, exit: boolean, print: 
   const data = join(cluster.dir, 'pictures');
   await runProgram([process.execPath, join(EXAMPLE, 'make-data.mjs'), data]);
   for (const document of parseAllDocuments(read('architectures.yaml'))) {
-    const add = () => architectures.add(document.toJS(), { directory: EXAMPLE });
+    const architecture = document.toJS();
+    // All peers are on this machine, so no other needs to reach the programs.
+    for (const task of architecture.tasks) task.env = { ...task.env, LISTEN_ADDRESS: '127.0.0.1' };
+    const add = () => architectures.add(architecture, { directory: EXAMPLE });
     const { name } = await until('the architectures are added', TIMEOUT_MS, add);
     await architectures.addData(name, 'pictures', { deploy: data });
   }
@@ -40,17 +43,18 @@ export async function showLearning(cluster: LocalCluster, exit: boolean, print: 
   print(`Three edges learn to read digits, with a coordinator on node${STRONG_NODE}. The accuracy at ${url}:`);
   await untilActive('federated');
   const file = resolve('accuracy.svg');
-  const plot = spawn(process.execPath, [join(EXAMPLE, 'plot.mjs'), url, file], { stdio: 'inherit' });
+  const plot = fork(join(EXAMPLE, 'plot.mjs'), [url, file], { execArgv: [] });
   const plotted = once(plot, 'exit');
   process.once('exit', () => plot.kill());
   const damage = () => fetch(`${url}/damage`, { method: 'POST' });
-  for (const [text, act, successor] of [
-    [`Killing node${STRONG_NODE} and everything it runs.`, () => cluster.kill(STRONG_NODE), 'gossip'],
-    [`Starting node${STRONG_NODE} again.`, () => cluster.fleet.restart(STRONG_NODE), 'federated'],
-    ["Damaging the coordinator's model. The strategy's threshold is 60%.", damage, 'gossip'],
+  for (const [mark, text, act, successor] of [
+    ['killed', `Killing node${STRONG_NODE} and everything it runs.`, () => cluster.kill(STRONG_NODE), 'gossip'],
+    ['restarted', `Starting node${STRONG_NODE} again.`, () => cluster.fleet.restart(STRONG_NODE), 'federated'],
+    ['damaged', "Damaging the coordinator's model. The strategy's threshold is 60%.", damage, 'gossip'],
   ] as const) {
     await delay(PLOT_MS);
     print(text);
+    plot.send(mark, () => {});
     await act();
     await untilActive(successor);
   }

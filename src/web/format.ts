@@ -23,3 +23,7 @@ export function age(at: number): string {
 export const ago = (at: Amount): string => (at == null ? NONE : `${age(at)} ago`);
 export const matches = (search: string, ...fields: (string | undefined)[]): boolean =>
   fields.join(' ').toLowerCase().includes(search.trim().toLowerCase());
+
+/** Some messages leave out their subject, which the command line shows in a column of its own. */
+export const describeEvent = ({ subject, message }: { subject: string; message: string }): string =>
+  subject === 'cluster' || message.includes(subject) ? message : `${subject}: ${message}`;

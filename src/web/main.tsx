@@ -130,6 +130,7 @@ function App() {
   return user ? <Shell /> : <SignIn />;
 }
 
+document.getElementById('not-loaded')?.remove();
 applyTheme();
 void resumeSession();
 // A link that is pasted into an open tab does not reload the page.

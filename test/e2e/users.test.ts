@@ -13,7 +13,7 @@ import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
 const PASSWORD = 'swordfish and chips';
 const cluster = new TestCluster(PATIENT_LEASES);
-const run = (line: string, input = `${PASSWORD}\n`) => cluster.cli(1, line.split(' '), input);
+const run = (line: string, input: string | Buffer = `${PASSWORD}\n`) => cluster.cli(1, line.split(' '), input);
 const local = () => new TaskOrgClient({ dataDir: cluster.dataDir(1) });
 const url = () => `http://127.0.0.1:${readFileSync(join(cluster.dataDir(1), 'api.port'), 'utf8').trim()}`;
 const as = ({ token }: IssuedToken) => new TaskOrgClient({ hosts: [url()], token });
@@ -47,6 +47,30 @@ it('adds a user, who signs in for 12 hours or 30 days', async () => {
   expect(hoursOf(await signIn(' Owner '))).toBe(12);
   expect(hoursOf(await signIn('owner', { stay: true }))).toBe(720);
   expect(await signIn('nobody')).toEqual(await signIn('owner', { password: 'wrong' }));
+});
+
+it('reads a password file as editors save it, or names its encoding', async () => {
+  const password = 'crème brûlée ';
+  await add('editor');
+  for (const saved of [`\ufeff${password}\r\n\r\n`, Buffer.from(`\ufeff${password}\n \n`, 'utf16le')]) {
+    expect(await run('user passwd editor --password-stdin', saved)).toMatchObject({ code: 0 });
+    expect((await signIn('editor', { password })).name).toBe('editor');
+  }
+  for (const text of [password, `#${password}`])
+    expect((await run('user passwd editor --password-stdin', Buffer.from(text, 'latin1'))).stderr).toContain('UTF-8');
+  await local().json('DELETE', '/v1/users/editor');
+});
+
+it('logs a failed sign-in with its address, and with its name only if that is a user', async () => {
+  await signIn('owner', { password: 'a wrong guess' }, '127.0.0.3');
+  await signIn(PASSWORD, {}, '127.0.0.4');
+  const failures = () =>
+    cluster
+      .peer(1)
+      .text.split('\n')
+      .filter((line) => /127\.0\.0\.[34]\b/.test(line));
+  await expect.poll(failures).toEqual([expect.stringContaining('owner'), expect.stringContaining('a sign-in failed')]);
+  expect(failures().join()).not.toMatch(/swordfish|a wrong guess/);
 });
 
 it("shows and signs out only a user's own devices, and keeps the one that changes the password", async () => {

@@ -28,5 +28,6 @@ it.skipIf(lacks('soak'))(
     expect(stdout).toMatch(/which is dead.*main-ready: switched.*below 0.6.*main-ready: switched/s);
     expect(readdirSync(cwd)).toEqual(['accuracy.svg']);
     expect(new Set(readFileSync(join(cwd, 'accuracy.svg'), 'utf8').match(/r="3.5" fill="#\w+/g)).size).toBe(2);
+    expect(readFileSync(join(cwd, 'accuracy.svg'), 'utf8')).toMatch(/>killed<.*>restarted<.*>damaged</s);
   },
 );

@@ -151,7 +151,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await go(page, 'Users and devices');
     await button(page, 'Add user').click();
     await page.getByLabel('User name').fill(newUser);
-    await page.getByLabel('New password').fill(PASSWORD);
+    for (const label of ['New password', 'Repeat it']) await page.getByLabel(label).fill(PASSWORD);
     await button(page, 'Add user').click();
     await page.getByText('User added').waitFor();
     await page.reload();
@@ -191,7 +191,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await second.getByLabel('User name').waitFor();
     await button(page, 'Change my password').click();
     await page.getByLabel('Current password').fill(PASSWORD);
-    await page.getByLabel('New password').fill(' with spaces around ');
+    for (const label of ['New password', 'Repeat it']) await page.getByLabel(label).fill(' with spaces around ');
     await button(page, 'Change my password').click();
     await page.getByText('Password changed').waitFor();
     await signIn(second, 'family', ' with spaces around ');

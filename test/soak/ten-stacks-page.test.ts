@@ -1,6 +1,7 @@
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
+import type { TaskView } from '#services/api/schemas.ts';
 import { launchBrowser, layoutProblems } from '#test/fixtures/browser.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
@@ -23,6 +24,16 @@ const api = <T>(method: string, path: string, body?: object) => cluster.call<T>(
 const go = (path: string) => page.goto(new URL(`/#/${path}`, page.url()).href);
 const see = (text: string | RegExp) => page.getByText(text).first().waitFor();
 const card = (name: string) => page.getByRole('region', { name, exact: true });
+const button = (name: string) => page.getByRole('button', { name, exact: true }).last();
+const tasksWhere = async (holds: (task: TaskView) => boolean) =>
+  (await api<{ items: TaskView[] }>('GET', '/tasks?all=true')).items
+    .flatMap((task) => (holds(task) ? task.name : []))
+    .sort();
+
+async function confirm(action: string): Promise<void> {
+  await button(action).click();
+  await page.locator('dialog [type=submit]').click();
+}
 
 async function signIn(role = 'admin'): Promise<void> {
   await page?.close();
@@ -104,5 +115,44 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page with ten st
         .soft(await layoutProblems(page, path.replace(LONG, 'long').replaceAll('/', '-') || 'overview'))
         .toEqual([]);
     }
+  });
+
+  it('shows Sign out on a laptop, and a task in two lines on a phone', async () => {
+    await go('tasks?q=immich-web');
+    await page.setViewportSize({ width: 1366, height: 800 });
+    const { y = Infinity, height = 0 } = (await button('Sign out').boundingBox()) ?? {};
+    expect(y + height).toBeLessThan(800);
+    await page.setViewportSize({ width: 375, height: 700 });
+    expect((await page.getByRole('row', { name: 'immich-web' }).boundingBox())?.height).toBeLessThan(80);
+  });
+
+  it('stops the selected tasks that a search shows, and starts one from its row', async () => {
+    await go('tasks');
+    for (const name of ['immich-web', 'immich-database', 'wiki-web'])
+      await page.getByLabel(`Select ${name}`, { exact: true }).check();
+    await page.getByLabel('Search tasks').fill('immich');
+    await see('2 selected');
+    expect(await layoutProblems(page, 'selection')).toEqual([]);
+    await confirm('Stop');
+    await see('2 of 2 tasks stopping');
+    expect(await tasksWhere(({ desired }) => desired === 'stopped')).toEqual(['immich-database', 'immich-web']);
+    await button('Start immich-web').click();
+    await expect.poll(() => tasksWhere(({ desired }) => desired === 'stopped')).toEqual(['immich-database']);
+  });
+
+  it('removes the selected stacks, and names one whose removal is refused', async () => {
+    await go('stacks');
+    for (const name of ['gitea', 'wiki']) await page.getByLabel(`Select ${name}`).check();
+    await page.route('**/v1/stacks/gitea', (route) => route.abort());
+    await confirm('Remove');
+    await see(/1 of 2 stacks removed\s+gitea: /);
+    await expect.poll(() => tasksWhere(({ name }) => /^(wiki|gitea)-web/.test(name)), wait).toEqual(['gitea-web']);
+  });
+
+  it('offers a viewer no action and no selection', async () => {
+    await signIn('viewer');
+    await go('tasks');
+    await see('immich-web');
+    expect(await page.locator('table :is(button, input)').count()).toBe(0);
   });
 });

@@ -30,7 +30,7 @@ export function serve(routes) {
     } catch (error) {
       response.writeHead(400).end(`${error.message}\n`);
     }
-  }).listen(Number(process.env.PORT));
+  }).listen(Number(process.env.PORT), process.env.LISTEN_ADDRESS);
 }
 
 /** The routes of an endpoint. `current` returns its latest model. */

@@ -112,6 +112,7 @@ export function AllowLists() {
     return (
       <Action
         label="Remove"
+        destructive
         done={`${entry} removed`}
         run={() => call('POST', '/v1/allow/remove', { entries: [entry], node, all: !node })}
       >

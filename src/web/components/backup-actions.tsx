@@ -40,6 +40,7 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
       {(isBranch || (pinned && !newest)) && (
         <Action
           label="Discard"
+          destructive
           done={isBranch ? 'Branch discarded' : 'Backup discarded'}
           run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=true`).then(onDone)}
         >

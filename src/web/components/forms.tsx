@@ -3,7 +3,7 @@ import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { shellWords } from '#model/shell-words.ts';
 import { can, type Role } from '../state/session.ts';
 import { Store } from '../state/store.ts';
-import { type Children, ErrorNotice } from './layout.tsx';
+import { type Children, ErrorNotice, Icon } from './layout.tsx';
 
 export const toast = new Store<{ text: string; isError?: boolean; stays?: boolean } | undefined>(undefined);
 export const textOf = (data: FormData, name: string): string => String(data.get(name) ?? '').trim();
@@ -11,6 +11,8 @@ export const textOf = (data: FormData, name: string): string => String(data.get(
 /** Throws on a page that came without TLS, as through somebody's own reverse proxy. Loopback counts as secure. */
 export function passwordOf(data: FormData): { password: string } {
   if (!isSecureContext) throw new Error('A password is sent only over HTTPS. Open this page with https://.');
+  if (data.has('repeated') && data.get('repeated') !== data.get('password'))
+    throw new Error('The two new passwords differ. Enter the same one twice.');
   return { password: String(data.get('password')) };
 }
 
@@ -113,8 +115,9 @@ export function Form({
   label,
   onSubmit,
   buttons,
+  destructive,
   children,
-}: Children & { label: string; onSubmit: Submit; buttons?: ComponentChildren }) {
+}: Children & { label: string; onSubmit: Submit; buttons?: ComponentChildren; destructive?: boolean }) {
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<Error>();
   const submit = (event: SubmitEvent): void => {
@@ -132,7 +135,7 @@ export function Form({
       <ErrorNotice error={error} />
       <div class="actions">
         {buttons}
-        <button type="submit" class="primary" aria-busy={isBusy}>
+        <button type="submit" class={destructive ? 'primary destructive' : 'primary'} aria-busy={isBusy}>
           {label}
         </button>
       </div>
@@ -161,14 +164,19 @@ interface ActionResult {
   outcome?(): Promise<string | undefined>;
 }
 
+interface ActionProps extends Children {
+  label: string;
+  done: string;
+  run: Submit;
+  needs?: Role;
+  /** It removes something, and is shown in red. */
+  destructive?: boolean;
+  /** The button shows this outline instead of its label. */
+  icon?: string | undefined;
+}
+
 /** A button that changes the cluster, hidden from roles that may not. With children, it asks first in a dialog. */
-export function Action({
-  label,
-  done,
-  run,
-  needs = 'operator',
-  children,
-}: Children & { label: string; done: string; run: Submit; needs?: Role }) {
+export function Action({ label, done, run, needs = 'operator', destructive = false, icon, children }: ActionProps) {
   const [isOpen, setOpen] = useState(false);
   const [isBusy, setBusy] = useState(false);
   if (!can(needs)) return null;
@@ -191,16 +199,19 @@ export function Action({
     <>
       <button
         type="button"
+        class={`${destructive ? 'destructive bad' : ''} ${icon ? 'icon' : ''}`}
+        {...(icon && { 'aria-label': label, title: label })}
         aria-busy={isBusy}
         onClick={() => isBusy || (children ? setOpen(true) : perform(new FormData()))}
       >
-        {label}
+        {icon ? <Icon outline={icon} /> : label}
       </button>
       {isOpen && (
         <Dialog title={label} onClose={close}>
           <Form
             label={label}
             onSubmit={perform}
+            destructive={destructive}
             buttons={
               <button type="button" onClick={close}>
                 Close

@@ -130,3 +130,10 @@ export const NotFound = ({ what }: { what: string }) => (
     </Empty>
   </>
 );
+
+/** `outline` is an SVG path in a square of 16 units. */
+export const Icon = ({ outline }: { outline: string }) => (
+  <svg class="outline" viewBox="0 0 16 16" aria-hidden="true">
+    <path d={outline} />
+  </svg>
+);

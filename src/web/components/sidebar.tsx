@@ -5,6 +5,7 @@ import { cluster } from '../state/cluster.ts';
 import { can, identity } from '../state/session.ts';
 import { useStore } from '../state/store.ts';
 import { Choice } from './forms.tsx';
+import { Icon } from './layout.tsx';
 
 const THEME_KEY = 'task-org.theme';
 const MENU = {
@@ -82,9 +83,7 @@ export function Sidebar({ section }: { section: string }) {
                 .map(([path, title, icon]) => (
                   <li key={path}>
                     <a href={`#/${path}`} aria-current={path === section ? 'page' : undefined} onClick={close}>
-                      <svg viewBox="0 0 16 16" aria-hidden="true">
-                        <path d={icon} />
-                      </svg>
+                      <Icon outline={icon} />
                       {title}
                     </a>
                   </li>

@@ -9,15 +9,13 @@ import { useCluster } from '../state/cluster.ts';
 import { useList } from '../state/query.ts';
 import { can, identity, ROLES } from '../state/session.ts';
 
+const NEW_PASSWORD = { type: 'password', autocomplete: 'new-password', required: true } as const;
+
 const NewPassword = () => (
-  <Field
-    label="New password"
-    name="password"
-    type="password"
-    autocomplete="new-password"
-    hint="At least 10 characters."
-    required
-  />
+  <>
+    <Field label="New password" name="password" hint="At least 10 characters." {...NEW_PASSWORD} />
+    <Field label="Repeat it" name="repeated" {...NEW_PASSWORD} />
+  </>
 );
 
 function UserActions({ name, role }: UserView) {
@@ -34,7 +32,7 @@ function UserActions({ name, role }: UserView) {
         <input hidden readOnly autocomplete="username" value={name} />
         <NewPassword />
       </Action>
-      <Action label="Remove" done={`${name} removed`} run={() => call('DELETE', path)}>
+      <Action label="Remove" destructive done={`${name} removed`} run={() => call('DELETE', path)}>
         {effect}
       </Action>
     </div>
@@ -95,6 +93,8 @@ function Devices() {
 
 async function createQrCode() {
   const link = await call<SignInLink>('POST', '/v1/sign-in-codes', { stay: true });
+  // The peer does not know the path below which a reverse proxy serves this page.
+  if (new URL(link.url).origin === location.origin) link.url = new URL(`#code=${link.code}`, location.href).href;
   const { data, size } = (await import('uqr')).encode(link.url, { border: 4, ecc: 'M' });
   const path = data.flatMap((row, y) => row.map((isDark, x) => (isDark ? `M${x} ${y}h1v1h-1z` : ''))).join('');
   return { ...link, size, path };

@@ -109,7 +109,12 @@ function Receivers() {
                   done={`${name} accepted the test`}
                   run={() => call('POST', v1`/webhooks/${name}/test`)}
                 />
-                <Action label="Remove" done={`${name} removed`} run={() => call('DELETE', v1`/webhooks/${name}`)}>
+                <Action
+                  label="Remove"
+                  destructive
+                  done={`${name} removed`}
+                  run={() => call('DELETE', v1`/webhooks/${name}`)}
+                >
                   <p>Send nothing more to {name}? Its URL and password cannot be recovered.</p>
                 </Action>
               </div>

@@ -117,7 +117,7 @@ export function Chain({ name }: { name: string; rest: string[] }) {
         ) : (
           <Action key="start" label="Start" done="Session is starting" run={() => call('POST', `${path}/start`)} />
         )}
-        <Action label="Remove" done="Chain removed" run={remove}>
+        <Action label="Remove" destructive done="Chain removed" run={remove}>
           <p>Stop and remove {name} with all its sessions?</p>
         </Action>
       </Heading>

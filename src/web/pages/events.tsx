@@ -3,7 +3,7 @@ import type { EventView } from '#services/api/schemas.ts';
 import { Search } from '../components/forms.tsx';
 import { Badge, Card, Heading } from '../components/layout.tsx';
 import { LoadedTable } from '../components/table.tsx';
-import { dateTime, matches } from '../format.ts';
+import { dateTime, describeEvent, matches } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useList } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
@@ -25,7 +25,7 @@ export function Events() {
           columns={{
             Time: (one) => <time>{dateTime(one.at)}</time>,
             Type: (one) => <Badge state={one.type} />,
-            Message: (one) => one.message,
+            Message: describeEvent,
           }}
         />
       </Card>

@@ -30,7 +30,7 @@ async function remove(image: string): Promise<void> {
 
 const Remove = ({ image, nodes, tasks }: ImageView) =>
   tasks.length === 0 && (
-    <Action label="Remove" done={`${image} removed`} run={() => remove(image)}>
+    <Action label="Remove" destructive done={`${image} removed`} run={() => remove(image)}>
       <p>
         Remove {image} from {nodes.join(', ')}?
       </p>

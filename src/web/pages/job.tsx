@@ -35,7 +35,12 @@ function Actions({ job, name }: Props & { name: string }) {
         {isArray && job.state !== 'succeeded' && <Check name="failed" label="Only the members that did not succeed" />}
       </Action>
       {job.submission === name && (
-        <Action label="Remove" done="Job removed" run={() => call('DELETE', path).then(() => navigate('jobs'))}>
+        <Action
+          label="Remove"
+          destructive
+          done="Job removed"
+          run={() => call('DELETE', path).then(() => navigate('jobs'))}
+        >
           <p>Remove {name} with its logs and files?</p>
         </Action>
       )}

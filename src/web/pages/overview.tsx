@@ -12,7 +12,7 @@ import { OffsiteStat, SiteLoss } from '../components/offsite.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
 import { Problems } from '../components/problems.tsx';
 import { Table } from '../components/table.tsx';
-import { age, ago, bytes, count, duration } from '../format.ts';
+import { age, ago, bytes, count, describeEvent, duration } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { href, useParam } from '../state/router.ts';
@@ -308,7 +308,7 @@ export function Overview() {
             .map((event) => (
               <li key={`${event.at}${event.message}`}>
                 <time>{ago(event.at)}</time>
-                <div>{event.message}</div>
+                <div>{describeEvent(event)}</div>
               </li>
             ))}
         </ol>

@@ -39,7 +39,7 @@ const Actions = ({ kind, item: { name, stack, tasks, otherUsers } }: { kind: Kin
       </Action>
     )}
     {tasks.length === 0 && !otherUsers && (
-      <Action label="Remove" done={`${name} removed`} run={() => call('DELETE', v1`/${kind}s/${name}`)}>
+      <Action label="Remove" destructive done={`${name} removed`} run={() => call('DELETE', v1`/${kind}s/${name}`)}>
         <p>Remove {name}? Its value cannot be recovered.</p>
       </Action>
     )}

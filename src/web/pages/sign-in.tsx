@@ -2,27 +2,25 @@ import { useEffect, useState } from 'preact/hooks';
 import { Check, Field, Form, passwordOf, textOf } from '../components/forms.tsx';
 import { Card, ErrorNotice } from '../components/layout.tsx';
 import { call, sleep } from '../state/api.ts';
-import { forgetSession, identity, type Role, saveSession, sessionToken } from '../state/session.ts';
-import { Store, useStore } from '../state/store.ts';
-
-const problem = new Store<Error | undefined>(undefined);
+import { forgetSession, identity, type Role, saveSession, sessionToken, signInProblem } from '../state/session.ts';
+import { useStore } from '../state/store.ts';
 
 async function signIn(
   credential: { code: string } | { token: string } | { user: string; stay: boolean },
 ): Promise<void> {
-  problem.set(undefined);
+  signInProblem.set(undefined);
   const { token, ...user } = await call<{ token: string; name: string; role: Role }>('POST', '/v1/session', credential);
   saveSession(token);
   identity.set(user);
 }
 
 export async function signOut(): Promise<void> {
-  problem.set(undefined);
+  signInProblem.set(undefined);
   // The peer breaks off the streams of a revoked session, so the views close them first, in the render that this causes.
   identity.set(undefined);
   await sleep(0);
   await call('DELETE', '/v1/session', undefined, AbortSignal.timeout(8000)).catch((error: Error) =>
-    problem.set(new Error(`Signed out here, but the session could not be revoked.\n${error.message}`)),
+    signInProblem.set(new Error(`Signed out here, but the session could not be revoked.\n${error.message}`)),
   );
   forgetSession();
 }
@@ -32,7 +30,8 @@ export async function resumeSession(): Promise<void> {
   const fragment = new URLSearchParams(location.hash.startsWith('#/') ? '' : location.hash.slice(1));
   const [code, session] = [fragment.get('code'), fragment.get('session')];
   if (code || session) location.replace(`#/${fragment.get('next') ?? ''}`);
-  const report = (error: Error): void => problem.set(error);
+  const report = (error: Error): void => signInProblem.set(signInProblem.value ?? error);
+  signInProblem.set(undefined);
   if (session) saveSession(session);
   if (code) await signIn({ code }).catch(report);
   if (identity.value && !session) return;
@@ -59,7 +58,7 @@ export function SignIn() {
     <main class="sign-in">
       <h1>task-org</h1>
       <Card title="Sign in">
-        <ErrorNotice error={useStore(problem)} />
+        <ErrorNotice error={useStore(signInProblem)} />
         {usesPassword && (
           <Form label="Sign in" onSubmit={withPassword} buttons={toggle}>
             <Field label="User name" name="username" autocomplete="username" required />

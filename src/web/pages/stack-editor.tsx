@@ -169,7 +169,7 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
   };
   if (stack && !deployed) return error ? <ErrorNotice error={error} /> : <Empty>Loading…</Empty>;
   const discard = saved && (
-    <Action label="Discard draft" done="Draft discarded" run={async () => save(undefined)}>
+    <Action label="Discard draft" destructive done="Draft discarded" run={async () => save(undefined)}>
       <p>Discard the changes that you have not deployed?</p>
     </Action>
   );

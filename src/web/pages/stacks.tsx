@@ -2,16 +2,16 @@ import type { StackView } from '#features/applications/compose/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
-import { Action } from '../components/forms.tsx';
 import { Repositories, StackGit } from '../components/git.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
 import { Card, Heading, Link, NotFound, Notice, PrimaryLink } from '../components/layout.tsx';
+import { Lifecycle, stackTarget, TASK_ACTIONS } from '../components/lifecycle.tsx';
 import { TaskState } from '../components/outage.tsx';
 import { Logs } from '../components/logs.tsx';
 import { StackUpdates } from '../components/stack-updates.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
 import { ago, NONE } from '../format.ts';
-import { call, v1 } from '../state/api.ts';
+import { v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
@@ -29,6 +29,12 @@ export function Stacks() {
         <LoadedTable
           query={query}
           rows={items}
+          id={(one) => one.name}
+          onPhone={['Services']}
+          actions={{
+            nameOf: (one) => one.name,
+            of: (chosen, inRow) => <Lifecycle kind="stack" targets={chosen.map(stackTarget)} inRow={inRow} />,
+          }}
           empty="No stacks yet. Deploy a Compose file to create one."
           columns={{
             Name: (one) => <Link to="stacks" name={one.name} />,
@@ -74,16 +80,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
       <Heading title={name}>
         <a href={href('stacks', name, 'revisions')}>Revisions</a>
         <EditLink to="stacks" name={name} />
-        <Action label="Start" done="Stack started" run={() => call('POST', `${path}/start`, {})} />
-        <Action label="Restart" done="Stack restarted" run={() => call('POST', `${path}/restart`, {})}>
-          <p>Restart every service of {name}?</p>
-        </Action>
-        <Action label="Stop" done="Stack stopped" run={() => call('POST', `${path}/stop`, {})}>
-          <p>Stop every service of {name}?</p>
-        </Action>
-        <Action label="Remove" done="Stack removed" run={() => call('DELETE', path).then(() => navigate('stacks'))}>
-          <p>Stop and remove {name}? Its data and files stay.</p>
-        </Action>
+        <Lifecycle kind="stack" targets={[stackTarget({ name })]} onRemoved={() => navigate('stacks')} />
       </Heading>
       {tasks.map(
         ({ name: service, update }) =>
@@ -97,6 +94,9 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
       <Card title="Services">
         <Table
           rows={tasks}
+          id={(one) => one.id}
+          onPhone={['State', 'Machines', 'Would lose']}
+          actions={TASK_ACTIONS}
           columns={{
             Service: (one) => (
               <a href={href('stacks', name, one.name, tab)} aria-current={one === task}>

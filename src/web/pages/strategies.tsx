@@ -139,6 +139,7 @@ function Controls({ name, state }: Pick<StrategyView, 'name' | 'state'>) {
       {state === 'defined' && (
         <Action
           label="Remove"
+          destructive
           done="Strategy removed"
           run={() => call('DELETE', path).then(() => navigate('strategies'))}
         >

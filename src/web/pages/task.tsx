@@ -6,6 +6,7 @@ import { Exposure } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice, Tabs } from '../components/layout.tsx';
+import { Lifecycle, taskTarget } from '../components/lifecycle.tsx';
 import { lazy } from '../components/lazy.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
 import { OutagePhases } from '../components/outage.tsx';
@@ -185,38 +186,16 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
     <>
       <Heading title={task.name} state={describeRecovery(task) ? 'recovering' : task.state}>
         {!task.job && !task.managed && <EditLink to={task.stack ? 'stacks' : 'tasks'} name={task.stack || task.name} />}
-        {task.desired === 'stopped' ? (
-          <Action key="start" label="Start" done="Task starting" run={() => call('POST', `${path}/start`)} />
-        ) : (
-          <>
-            <Action label="Restart" done="Task restarting" run={() => call('POST', `${path}/restart`)}>
-              <p>Restart {name}?</p>
-            </Action>
-            <Action label="Stop" done="Task stopping" run={() => call('POST', `${path}/stop`)}>
-              <p>
-                Stop {name}? {task.managed ? 'Clients of the cluster need it.' : 'Its data stays.'}
-              </p>
-            </Action>
-          </>
-        )}
         {!task.managed && (
-          <>
-            <Action
-              label="Scale"
-              done="Task scaled"
-              run={(form) => call('POST', `${path}/scale`, { replicas: Number(form.get('replicas')) })}
-            >
-              <Field label="Replicas" name="replicas" type="number" initial={String(task.slots.length)} required />
-            </Action>
-            <Action
-              label="Remove"
-              done="Task removed"
-              run={() => call('DELETE', `${path}?force=true`).then(() => navigate('tasks'))}
-            >
-              <p>Stop and remove {name}? Its backups stay.</p>
-            </Action>
-          </>
+          <Action
+            label="Scale"
+            done="Task scaled"
+            run={(form) => call('POST', `${path}/scale`, { replicas: Number(form.get('replicas')) })}
+          >
+            <Field label="Replicas" name="replicas" type="number" initial={String(task.slots.length)} required />
+          </Action>
         )}
+        <Lifecycle kind="task" targets={[taskTarget(task)]} onRemoved={() => navigate('tasks')} />
       </Heading>
       {task.managed && (
         <Notice tone="plain">

@@ -6,6 +6,7 @@ import { useAddresses } from '../components/addresses.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Choice, Search } from '../components/forms.tsx';
 import { Card, Heading, Link, PrimaryLink } from '../components/layout.tsx';
+import { TASK_ACTIONS } from '../components/lifecycle.tsx';
 import { TaskState } from '../components/outage.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
 import { Table } from '../components/table.tsx';
@@ -42,6 +43,8 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
       <Table
         rows={rows}
         id={(task) => task.id}
+        onPhone={['State', 'Machines', 'Would lose']}
+        actions={TASK_ACTIONS}
         empty={tasks.length > 0 ? 'No task matches.' : 'No tasks yet.'}
         columns={{
           Name: (task) => <Link to="tasks" name={task.name} />,

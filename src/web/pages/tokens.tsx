@@ -18,7 +18,13 @@ function issue(form: FormData): Promise<IssuedToken> {
 }
 
 const Revoke = ({ id, name, kind }: ApiTokenView) => (
-  <Action label="Revoke" needs="admin" done={`${name} revoked`} run={() => call('DELETE', v1`/api-tokens/${id}`)}>
+  <Action
+    label="Revoke"
+    destructive
+    needs="admin"
+    done={`${name} revoked`}
+    run={() => call('DELETE', v1`/api-tokens/${id}`)}
+  >
     <p>
       {kind === 'token'
         ? `Revoke ${name}? Clients that use it, and its sessions, lose access at once.`

@@ -37,7 +37,7 @@ function Actions({ volume }: { volume: VolumeView }) {
         </>
       )}
       {removed && !isProjectFiles(task) && (
-        <Action label="Remove" done={`${id} removed`} run={() => call('DELETE', path)}>
+        <Action label="Remove" destructive done={`${id} removed`} run={() => call('DELETE', path)}>
           <p>
             Delete the data of {id} ({describeVolumeSize(volume, bytes)}) and all its backups from every machine? This
             cannot be undone.

@@ -1,7 +1,7 @@
 import { PEER_HEADER } from '#model/wire.ts';
 import type { ErrorView } from '#services/api/schemas.ts';
 import { decodeFrames, errorOfFrame, FRAME, type StreamFrame } from '#services/remote/stream-frames.ts';
-import { forgetSession, sessionToken } from './session.ts';
+import { loseSession, sessionToken } from './session.ts';
 
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -25,7 +25,8 @@ export const servingPeer = { name: '' };
 /** `body` is sent as JSON, unless it is a Blob. Rejects with a message for the user. */
 export async function request(method: string, path: string, body?: object, signal?: AbortSignal): Promise<Response> {
   const token = sessionToken();
-  const response = await fetch(path, {
+  // The URL is relative, since a reverse proxy may serve the page below a path.
+  const response = await fetch(`.${path}`, {
     method,
     headers: {
       ...(token && { authorization: `Bearer ${token}` }),
@@ -41,7 +42,7 @@ export async function request(method: string, path: string, body?: object, signa
   if (response.ok) return response;
   // A used sign-in link says nothing about the current session.
   const isSignIn = method === 'POST' && path === '/v1/session';
-  if (response.status === 401 && !isSignIn && token === sessionToken()) forgetSession();
+  if (response.status === 401 && !isSignIn && token === sessionToken()) loseSession();
   const { error } = (await response.json().catch(() => ({}))) as Partial<ErrorView>;
   if (!error) throw new Error(`The peer answered with status ${response.status}.`);
   throw new ApiError(error);

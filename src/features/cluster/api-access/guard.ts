@@ -62,7 +62,9 @@ function checkHostAndOrigin(
       hint: 'use its IP address, or add the name to the setting api.hosts',
     });
   if (origin !== undefined && origin !== `http://${host}` && origin !== `https://${host}`)
-    throw new TaskOrgError('forbidden', 'requests from pages of another origin are refused');
+    throw new TaskOrgError('forbidden', 'requests from pages of another origin are refused', {
+      hint: 'a reverse proxy must pass on the Host header with its port',
+    });
 }
 
 /**

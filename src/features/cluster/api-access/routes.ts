@@ -1,5 +1,6 @@
-import { Type } from 'typebox';
-import { TaskOrgError } from '#model/errors.ts';
+import type { FastifyRequest } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, expectVersion } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
@@ -25,6 +26,7 @@ import {
   Role,
   SignInLink,
   Stacks,
+  userName,
 } from './model.ts';
 import { redeem } from './qr-codes.ts';
 import { createAttemptLimit } from './rate-limit.ts';
@@ -51,6 +53,14 @@ function expectNoSession(principal: Principal): Principal {
   if (principal.kind === 'session')
     throw new TaskOrgError('refused', 'a session cannot open another session', { hint: 'use an API token' });
   return principal;
+}
+
+/** The audit log is no place for these, since strangers could flush it. The limit on attempts bounds their number here. */
+function logFailedSignIn({ driver, log }: FeatureContext, request: FastifyRequest, error: Error): void {
+  if (!hasCode(error, 'unauthorized')) return;
+  // An unknown name is left out, because it may be a password that was typed into the wrong field.
+  const user = users.get(driver.peer.state(), userName((request.body as Static<typeof SignIn>).user ?? ''))?.name;
+  log.warn({ address: clientAddress(request), user, reason: error.message }, 'a sign-in failed');
 }
 
 export function tokenRoutes(app: Routes, api: ApiContext, credentials: Credentials): void {
@@ -114,6 +124,7 @@ export function sessionRoutes(
       ...route('public', "Sign in with a password, a link's code or an API token", NewSession, { body: SignIn }),
       bodyLimit: 1024,
       onRequest: async (request) => void countAttempt(clientAddress(request)),
+      onError: async (request, _reply, error) => logFailedSignIn(ctx, request, error),
     },
     async (request, reply) => {
       const { code, token, user, password, stay = false } = request.body;

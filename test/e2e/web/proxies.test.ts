@@ -1,0 +1,90 @@
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { createServer, request, type Server } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { until } from '#chaos/scenario/until.ts';
+import { launchBrowser } from '#test/fixtures/browser.ts';
+import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
+import { lacks } from '#test/fixtures/prerequisites.ts';
+
+// The page of one peer through reverse proxies. The tests build on each other.
+
+const PASSWORD = 'swordfish and chips';
+const proxies: Server[] = [];
+let cluster: TestCluster;
+let browser: Browser;
+let page: Page;
+
+const see = (text: string | RegExp) => page.getByText(text).first().waitFor();
+const button = (name: string) => page.getByRole('button', { name, exact: true }).last();
+const api = (method: string, path: string, body?: object) => cluster.call(1, method, `/v1${path}`, body);
+
+/** Serves the peer below `prefix`, and nothing elsewhere. */
+async function startProxy(prefix: string, { replacesHost = false } = {}): Promise<string> {
+  const port = Number(readFileSync(join(cluster.dataDir(1), 'api.port'), 'utf8'));
+  const proxy = createServer((incoming, outgoing) => {
+    const { url = '', method } = incoming;
+    if (!url.startsWith(prefix)) return void outgoing.writeHead(404).end();
+    const headers = { ...incoming.headers, ...(replacesHost && { host: `127.0.0.1:${port}` }) };
+    const forwarded = request({ host: '127.0.0.1', port, path: url.slice(prefix.length) || '/', method, headers });
+    forwarded.on('response', (answer) => {
+      answer.on('error', () => outgoing.destroy()).pipe(outgoing.writeHead(answer.statusCode ?? 502, answer.headers));
+    });
+    incoming.pipe(forwarded.on('error', () => outgoing.destroy()));
+  });
+  proxies.push(proxy);
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  return `http://127.0.0.1:${(proxy.address() as AddressInfo).port}${prefix}`;
+}
+
+describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a reverse proxy', () => {
+  beforeAll(async () => {
+    [browser, cluster] = await Promise.all([launchBrowser(), TestCluster.start(1)]);
+    await until('version 12', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 12);
+    await api('POST', '/users', { name: 'owner', role: 'admin', password: PASSWORD });
+    page = await browser.newPage({ reducedMotion: 'reduce' });
+    page.setDefaultTimeout(WAIT_MS);
+  });
+  afterAll(async () => {
+    for (const proxy of proxies) proxy.close().closeAllConnections();
+    await Promise.all([browser?.close(), cluster?.dispose()]);
+  });
+
+  it('says what is wrong if the Host header is replaced, or a path lacks its slash', async () => {
+    await page.goto(await startProxy('', { replacesHost: true }));
+    await see('must pass on the Host header');
+    await page.goto(await startProxy('/cluster'));
+    await see('must end in a slash');
+  });
+
+  it('works below a path, also in a view that loads later', async () => {
+    await page.goto(`${await startProxy('/cluster')}/`);
+    await page.getByLabel('User name').fill('owner');
+    await page.getByLabel('Password').fill(PASSWORD);
+    await button('Sign in').click();
+    await see('owner: user has the role admin');
+    expect(await page.getByText('reverse proxy').count()).toBe(0);
+    await page.getByRole('link', { name: 'Users and devices' }).click();
+    await see('This device');
+  });
+
+  it('sets a password only if it is typed twice', async () => {
+    await button('Change my password').click();
+    await page.getByLabel('Current password').fill(PASSWORD);
+    await page.getByLabel('New password').fill('another password');
+    await page.getByLabel('Repeat it').fill('another passwort');
+    await button('Change my password').click();
+    await see('The two new passwords differ');
+    await page.getByLabel('Repeat it').fill('another password');
+    await button('Change my password').click();
+    await see('Password changed');
+  });
+
+  it('gives the reason for a forced sign-out', async () => {
+    await api('POST', '/users/owner', { role: 'viewer' });
+    await see(/Sign in again: .*role was changed/);
+  });
+});
