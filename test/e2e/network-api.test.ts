@@ -111,6 +111,8 @@ it('enforces the role of every route in the OpenAPI document', async () => {
     'DELETE /v1/session',
     'POST /v1/git/repositories/{name}/poll',
     'POST /v1/session/password',
+    'POST /v1/session/second-factor',
+    'POST /v1/session/second-factor/remove',
     'POST /v1/sign-in-codes',
     'POST /v1/sign-in-links',
   ]);

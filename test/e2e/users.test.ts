@@ -2,10 +2,11 @@ import { readFileSync } from 'node:fs';
 import { request } from 'node:http';
 import { join } from 'node:path';
 import { json, text } from 'node:stream/consumers';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import { TaskOrgClient } from '#entry/index.ts';
 import type { DeviceView, IssuedToken, SignInLink } from '#features/cluster/api-access/model.ts';
+import { appCode } from '#test/fixtures/authenticator.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
@@ -33,7 +34,7 @@ const signIn = (user: string, more = {}, from?: string) => open({ user, password
 
 beforeAll(async () => {
   await cluster.fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
-  await until('version 12', WAIT_MS, async () => (await local().cluster()).version.current >= 12);
+  await until('version 13', WAIT_MS, async () => (await local().cluster()).version.current >= 13);
 }, 120_000);
 afterAll(() => cluster.dispose());
 
@@ -140,4 +141,70 @@ it('limits the entries that a viewer can add to the audit log', async () => {
   const dora = as(await signIn('dora'));
   const attempts = Array.from({ length: 41 }, () => dora.json('DELETE', '/v1/devices/none').catch(({ code }) => code));
   expect(await Promise.all(attempts)).toContain('rate_limited');
+});
+
+describe('a second factor', () => {
+  const PATH = '/v1/session/second-factor';
+  const refusal = async (name: string, more: object) => (await signIn(name, more)).error?.code;
+  async function enrol(name: string) {
+    await add(name);
+    const [client, other] = [as(await signIn(name)), as(await signIn(name))];
+    const { secret } = await client.get<{ secret: string }>(`${PATH}/secret`);
+    const turnOn = (more = {}) =>
+      client.json<{ recoveryCodes: string[] }>('POST', PATH, {
+        password: PASSWORD,
+        secret,
+        otp: appCode(secret),
+        ...more,
+      });
+    await expect(turnOn({ otp: appCode(secret, 5) })).rejects.toThrow('the code is wrong');
+    await expect(turnOn({ password: 'a wrong guess' })).rejects.toThrow('password is wrong');
+    const { recoveryCodes } = await turnOn();
+    await expect(other.whoami()).rejects.toMatchObject({ code: 'unauthorized' });
+    return { client, secret, recoveryCodes };
+  }
+
+  it('is needed besides the password, and none of its codes works twice', async () => {
+    const { client, secret, recoveryCodes } = await enrol('careful');
+    expect((await signIn('careful')).error).toMatchObject({ details: [{ path: 'otp' }] });
+    const otp = appCode(secret, 1);
+    expect(await signIn('careful', { otp, password: 'a wrong guess' })).toEqual(await signIn('nobody'));
+    for (const wrong of [appCode(secret, -1), appCode(secret, 4), 'é'.repeat(6), ' '])
+      expect(await refusal('careful', { otp: wrong }), wrong).toBe('forbidden');
+    for (const code of [otp.replace(/.../, '$& '), recoveryCodes[0]?.toUpperCase()]) {
+      const answers = await Promise.all([0, 1].map(() => signIn('careful', { otp: code })));
+      expect(answers.map((one) => one.error?.code ?? one.name).sort()).toEqual(['careful', 'forbidden']);
+    }
+    expect(await client.get(PATH)).toEqual({ enabled: true, recoveryCodes: 9 });
+    const stored = await text(await local().stream('GET', '/v1/export'));
+    for (const shown of [stored, cluster.peer(1).text, (await run('audit')).stdout])
+      expect(shown).not.toMatch(new RegExp(`${secret}|${recoveryCodes[1]}|second-factor/careful`));
+    const turnOff = (otp?: string) => client.json('POST', `${PATH}/remove`, { password: PASSWORD, otp });
+    await expect(turnOff(recoveryCodes[0])).rejects.toThrow('used already');
+    await turnOff(recoveryCodes[1]);
+    expect((await signIn('careful')).name).toBe('careful');
+  });
+
+  it('stops guessing, outlasts a new password and new keys, and is reset from a terminal', async () => {
+    const { secret, recoveryCodes } = await enrol('forgetful');
+    for (let i = 0; i < 20; i++) expect(await refusal('forgetful', { otp: 'x' })).toBe('forbidden');
+    expect(await refusal('forgetful', { otp: appCode(secret, 1) })).toBe('rate_limited');
+    expect((await signIn('forgetful', { otp: recoveryCodes[0] })).name).toBe('forgetful');
+    for (const line of ['user passwd forgetful --password-stdin', 'cluster rotate-keys --yes'])
+      expect(await run(line)).toMatchObject({ code: 0 });
+    expect(await refusal('forgetful', {})).toBe('unauthorized');
+    const session = await signIn('forgetful', { otp: appCode(secret, 1) });
+    expect(session.name).toBe('forgetful');
+    expect((await run('user ls')).stdout).toMatch(/forgetful .* yes/);
+    await run('user reset-2fa forgetful');
+    await expect(as(session).whoami()).rejects.toMatchObject({ code: 'unauthorized' });
+    expect((await signIn('forgetful')).name).toBe('forgetful');
+  });
+
+  it('is not left to a new user of the same name', async () => {
+    await enrol('lodger');
+    await local().json('DELETE', '/v1/users/lodger');
+    await add('lodger');
+    expect((await signIn('lodger')).name).toBe('lodger');
+  });
 });

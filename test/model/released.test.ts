@@ -88,6 +88,7 @@ describe('the current schemas', () => {
       'tie-breaker.set.store.sealed',
       'stack.stage-files.data',
       'secret.create.record.sealed',
+      'user.set-second-factor.factor.sealed',
       'architecture.add.sealed',
       'offsite.add.sealed',
       'offsite.update.sealed',

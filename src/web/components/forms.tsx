@@ -46,7 +46,7 @@ interface FieldProps {
   rows?: number;
   options?: readonly string[];
   multiple?: boolean;
-  autocomplete?: 'username' | 'current-password' | 'new-password';
+  autocomplete?: 'username' | 'current-password' | 'new-password' | 'one-time-code';
 }
 
 export function Field(props: FieldProps) {

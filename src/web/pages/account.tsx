@@ -2,6 +2,8 @@ import { useState } from 'preact/hooks';
 import type { DeviceView, SignInLink, UserView } from '#features/cluster/api-access/model.ts';
 import { Action, Field, passwordOf, textOf } from '../components/forms.tsx';
 import { Card, Heading } from '../components/layout.tsx';
+import { QrCode } from '../components/qr-code.tsx';
+import { SecondFactor } from '../components/second-factor.tsx';
 import { LoadedTable } from '../components/table.tsx';
 import { ago, dateTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
@@ -57,7 +59,12 @@ function Users() {
         rows={query.items}
         id={(one) => one.name}
         empty="No users yet."
-        columns={{ Name: (one) => one.name, Role: (one) => one.role, Actions: UserActions }}
+        columns={{
+          Name: (one) => one.name,
+          Role: (one) => one.role,
+          'Second factor': (one) => (one.hasSecondFactor ? 'yes' : 'no'),
+          Actions: UserActions,
+        }}
       />
     </Card>
   );
@@ -95,13 +102,11 @@ async function createQrCode() {
   const link = await call<SignInLink>('POST', '/v1/sign-in-codes', { stay: true });
   // The peer does not know the path below which a reverse proxy serves this page.
   if (new URL(link.url).origin === location.origin) link.url = new URL(`#code=${link.code}`, location.href).href;
-  const { data, size } = (await import('uqr')).encode(link.url, { border: 4, ecc: 'M' });
-  const path = data.flatMap((row, y) => row.map((isDark, x) => (isDark ? `M${x} ${y}h1v1h-1z` : ''))).join('');
-  return { ...link, size, path };
+  return link;
 }
 
 export function Account() {
-  const [code, setCode] = useState<Awaited<ReturnType<typeof createQrCode>>>();
+  const [code, setCode] = useState<SignInLink>();
   const { now } = useCluster();
   const change = (form: FormData) =>
     call('POST', '/v1/session/password', { current: form.get('current'), ...passwordOf(form) });
@@ -120,13 +125,11 @@ export function Account() {
       </Heading>
       {code && now < code.expiresAt && (
         <Card title="Scan this with the phone's camera">
-          <svg role="img" aria-label="QR code" width="280" height="280" viewBox={`0 0 ${code.size} ${code.size}`}>
-            <rect width="100%" height="100%" fill="#fff" />
-            <path d={code.path} fill="#000" shape-rendering="crispEdges" />
-          </svg>
+          <QrCode text={code.url} />
           <p>The code works once, within 2 minutes. It signs a phone in as you at {new URL(code.url).host}.</p>
         </Card>
       )}
+      {identity.value?.isUser && <SecondFactor />}
       {can('admin') && <Users />}
       <Devices />
     </>

@@ -1,12 +1,12 @@
 import { useEffect, useState } from 'preact/hooks';
 import { Check, Field, Form, passwordOf, textOf } from '../components/forms.tsx';
 import { Card, ErrorNotice } from '../components/layout.tsx';
-import { call, sleep } from '../state/api.ts';
+import { ApiError, call, sleep } from '../state/api.ts';
 import { forgetSession, identity, type Role, saveSession, sessionToken, signInProblem } from '../state/session.ts';
 import { useStore } from '../state/store.ts';
 
 async function signIn(
-  credential: { code: string } | { token: string } | { user: string; stay: boolean },
+  credential: { code: string } | { token: string } | { user: string; stay: boolean; otp?: string },
 ): Promise<void> {
   signInProblem.set(undefined);
   const { token, ...user } = await call<{ token: string; name: string; role: Role }>('POST', '/v1/session', credential);
@@ -38,9 +38,6 @@ export async function resumeSession(): Promise<void> {
   identity.set((sessionToken() && (await call<typeof identity.value>('GET', '/v1/session').catch(report))) || null);
 }
 
-const withPassword = async (form: FormData) =>
-  signIn({ user: textOf(form, 'username'), stay: form.has('stay'), ...passwordOf(form) });
-
 export function SignIn() {
   const [usesPassword, setUsesPassword] = useState<boolean>();
   useEffect(() => {
@@ -49,6 +46,22 @@ export function SignIn() {
       () => setUsesPassword(false),
     );
   }, []);
+  const [needsCode, setNeedsCode] = useState(false);
+  async function withPassword(form: FormData): Promise<void> {
+    const otp = textOf(form, 'otp');
+    try {
+      await signIn({
+        user: textOf(form, 'username'),
+        stay: form.has('stay'),
+        ...passwordOf(form),
+        ...(otp && { otp }),
+      });
+    } catch (error) {
+      if (needsCode || !(error instanceof ApiError) || error.view.details[0]?.path !== 'otp') throw error;
+      setNeedsCode(true);
+    }
+  }
+  useEffect(() => document.querySelector<HTMLElement>('[name=otp]')?.focus(), [needsCode]);
   const toggle = (
     <button type="button" onClick={() => setUsesPassword(!usesPassword)}>
       Use a {usesPassword ? 'token' : 'password'}
@@ -63,6 +76,14 @@ export function SignIn() {
           <Form label="Sign in" onSubmit={withPassword} buttons={toggle}>
             <Field label="User name" name="username" autocomplete="username" required />
             <Field label="Password" name="password" type="password" autocomplete="current-password" required />
+            {needsCode && (
+              <Field
+                label="Code"
+                name="otp"
+                autocomplete="one-time-code"
+                hint="From your authenticator app, or a recovery code."
+              />
+            )}
             <Check name="stay" label="Stay signed in for 30 days" />
           </Form>
         )}

@@ -6,11 +6,12 @@ import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
-import { launchBrowser } from '#test/fixtures/browser.ts';
+import { appCode } from '#test/fixtures/authenticator.ts';
+import { launchBrowser, layoutProblems } from '#test/fixtures/browser.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
-// The page of one peer through reverse proxies. The tests build on each other.
+// The page of one peer through reverse proxies, and signing in there. The tests build on each other.
 
 const PASSWORD = 'swordfish and chips';
 const proxies: Server[] = [];
@@ -43,7 +44,7 @@ async function startProxy(prefix: string, { replacesHost = false } = {}): Promis
 describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a reverse proxy', () => {
   beforeAll(async () => {
     [browser, cluster] = await Promise.all([launchBrowser(), TestCluster.start(1)]);
-    await until('version 12', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 12);
+    await until('version 13', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 13);
     await api('POST', '/users', { name: 'owner', role: 'admin', password: PASSWORD });
     page = await browser.newPage({ reducedMotion: 'reduce' });
     page.setDefaultTimeout(WAIT_MS);
@@ -81,6 +82,25 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a re
     await page.getByLabel('Repeat it').fill('another password');
     await button('Change my password').click();
     await see('Password changed');
+  });
+
+  it('turns on a second factor, and asks for it at the next sign-in', async () => {
+    await button('Turn on').click();
+    const secret = String(await page.locator('dialog code').textContent()).replaceAll(' ', '');
+    expect(await layoutProblems(page, 'second-factor')).toEqual([]);
+    await page.getByLabel('Code', { exact: true }).fill(appCode(secret));
+    await page.getByLabel('Current password').fill('another password');
+    await button('Turn on').click();
+    await see('10 unused recovery codes');
+    const [recoveryCode = ''] = String(await page.locator('main pre').textContent()).split('\n');
+    expect(await layoutProblems(page, 'recovery-codes')).toEqual([]);
+    await page.locator('.account').getByText('Sign out').click();
+    await page.getByLabel('User name').fill('owner');
+    await page.getByLabel('Password').fill('another password');
+    await button('Sign in').click();
+    await page.getByLabel('Code').fill(recoveryCode);
+    await button('Sign in').click();
+    await see('9 unused recovery codes');
   });
 
   it('gives the reason for a forced sign-out', async () => {

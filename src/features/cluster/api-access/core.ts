@@ -13,6 +13,8 @@ import { Closed, Str } from '#model/record-schemas.ts';
 import {
   ACCESS_LIMITS,
   AuditEntry,
+  SECOND_FACTOR_SINCE,
+  SecondFactor,
   SOCKET_ADDRESS,
   TokenRecord,
   USER_LIMITS,
@@ -22,6 +24,11 @@ import {
 
 // Not exported with backups: a restore would bring revoked tokens, removed users and old passwords back.
 export const users = defineRecord({ prefix: 'user', schema: UserRecord, since: USERS_SINCE });
+export const secondFactors = defineRecord({
+  prefix: 'second-factor',
+  schema: SecondFactor,
+  since: SECOND_FACTOR_SINCE,
+});
 export const apiTokens = defineRecord({ prefix: 'api-token', schema: TokenRecord, since: 8 });
 export const auditEntries = defineRecord({ prefix: 'audit', schema: AuditEntry, since: 8 });
 
@@ -133,12 +140,20 @@ function endOutdatedSessions(change: Change): void {
 
 const OptionalId = Type.Optional(TokenRecord.properties.id);
 
+/** Stores a user with a new stamp, and ends all their sessions but `keepSession`. */
+function storeUser(change: Change, user: UserRecord, keepSession = ''): void {
+  users.put(change, user.name, user);
+  const kept = apiTokens.get(change.state, keepSession);
+  if (kept) apiTokens.put(change, kept.id, { ...kept, userStamp: user.stamp });
+  endOutdatedSessions(change);
+}
+
 /** Adds a user, or changes the one with the stamp `replaces` and ends all their sessions but `keepSession`. */
 export const putUser = defineCommand({
   name: 'user.put',
   since: USERS_SINCE,
   schema: Closed({ user: UserRecord, replaces: OptionalId, keepSession: OptionalId }),
-  apply: (change, { user, replaces, keepSession = '' }) => {
+  apply: (change, { user, replaces, keepSession }) => {
     const { state } = change;
     const before = users.get(state, user.name);
     if (before?.stamp === user.stamp) return OK;
@@ -150,10 +165,7 @@ export const putUser = defineCommand({
       if (users.all(state).size >= USER_LIMITS.users)
         return refused('limit', `the limit of ${USER_LIMITS.users} users is reached; remove unused ones`);
     } else if (before?.stamp !== replaces) return refused('stale', 'another change came first; try again');
-    users.put(change, user.name, user);
-    const kept = apiTokens.get(state, keepSession);
-    if (kept) apiTokens.put(change, kept.id, { ...kept, userStamp: user.stamp });
-    endOutdatedSessions(change);
+    storeUser(change, user, keepSession);
     const what = before?.role === user.role ? 'a new password' : `the role ${user.role}`;
     addEvent(change, before ? 'user.changed' : 'user.added', user.name, `user has ${what}`);
     return OK;
@@ -167,7 +179,62 @@ export const removeUser = defineCommand({
   apply: (change, { name }) => {
     if (users.get(change.state, name)) addEvent(change, 'user.removed', name, 'user removed');
     users.delete(change, name);
+    if (secondFactors.get(change.state, name)) secondFactors.delete(change, name);
     endOutdatedSessions(change);
+    return OK;
+  },
+});
+
+const { name: UserName, stamp: Stamp } = UserRecord.properties;
+
+/** Sets or removes the second factor of the user with the stamp `replaces`, and ends all their sessions but `keepSession`. */
+export const setSecondFactor = defineCommand({
+  name: 'user.set-second-factor',
+  since: SECOND_FACTOR_SINCE,
+  schema: Closed({
+    name: UserName,
+    replaces: Stamp,
+    stamp: Stamp,
+    factor: Type.Optional(SecondFactor),
+    keepSession: OptionalId,
+  }),
+  apply: (change, { name, replaces, stamp, factor, keepSession }) => {
+    const user = users.get(change.state, name);
+    if (user?.stamp === stamp) return OK;
+    if (user?.stamp !== replaces) return refused('stale', 'another change came first; try again');
+    if (factor) secondFactors.put(change, name, factor);
+    else secondFactors.delete(change, name);
+    storeUser(change, { ...user, stamp }, keepSession);
+    addEvent(change, 'user.changed', name, `user ${name} has ${factor ? 'a' : 'no'} second factor now`);
+    return OK;
+  },
+});
+
+/** Uses up an app's code, which is known by its time step, or a recovery code. `attempt` recognises a repeated command. */
+export const useCode = defineCommand({
+  name: 'user.use-code',
+  since: SECOND_FACTOR_SINCE,
+  schema: Closed({ name: UserName, attempt: Stamp, code: Type.Union([SecondFactor.properties.lastStep, Str(64)]) }),
+  apply: (change, { name, attempt, code }) => {
+    const factor = secondFactors.get(change.state, name);
+    if (factor?.lastAttempt === attempt) return OK;
+    const isStep = typeof code === 'number';
+    if (!factor || (isStep ? code <= factor.lastStep : !factor.recoveryHashes.includes(code)))
+      return refused('stale', 'the code was used already');
+    const recoveryHashes = factor.recoveryHashes.filter((one) => one !== code);
+    secondFactors.put(change, name, {
+      ...factor,
+      recoveryHashes,
+      lastAttempt: attempt,
+      ...(isStep && { lastStep: code }),
+    });
+    if (!isStep)
+      addEvent(
+        change,
+        'user.changed',
+        name,
+        `user ${name} used a recovery code, and has ${recoveryHashes.length} left`,
+      );
     return OK;
   },
 });
@@ -191,7 +258,7 @@ export const appendAudit = defineCommand({
 });
 
 export const accessCore: FeatureCore = {
-  records: [apiTokens, auditEntries, users],
-  commands: [createToken, revokeToken, appendAudit, putUser, removeUser, deleteExpired],
+  records: [apiTokens, auditEntries, users, secondFactors],
+  commands: [createToken, revokeToken, appendAudit, putUser, removeUser, deleteExpired, setSecondFactor, useCode],
   controllers: [expiry],
 };

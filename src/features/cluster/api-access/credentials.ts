@@ -88,7 +88,7 @@ export class Credentials {
   }
 
   /** Throws unauthorized, rate_limited or busy, whether or not the user exists. */
-  async verifyPassword(typedName: string, password: unknown, address: string): Promise<Principal> {
+  async verifyPassword(typedName: string, password: unknown, address: string): Promise<UserRecord> {
     await this.catchUp();
     const name = userName(typedName);
     const user = users.get(this.#ctx.driver.peer.state(), name);
@@ -97,7 +97,21 @@ export class Credentials {
     const allowance = JSON.stringify([name, user?.stamp, isKnown]);
     if (!(await this.passwords.matches(password, allowance, user?.password)) || !user)
       throw new TaskOrgError('unauthorized', 'the user name or the password is wrong');
-    return { name, role: user.role, userStamp: user.stamp, expiresAt: null };
+    return user;
+  }
+
+  /** For a change of the principal's own user, whose present session stays. Throws refused or forbidden. */
+  async confirmPassword(
+    { id, name, userStamp }: Principal,
+    password: unknown,
+  ): Promise<{ user: UserRecord; keepSession: string }> {
+    if (!id || !userStamp)
+      throw new TaskOrgError('refused', 'you are not signed in as a user', { hint: 'see task-org user --help' });
+    const user = await this.user(name);
+    if (user.stamp !== userStamp) throw unauthorized('the user was changed meanwhile');
+    if (!(await this.passwords.matches(password, `change ${userStamp}`, user.password)))
+      throw new TaskOrgError('forbidden', 'the current password is wrong');
+    return { user, keepSession: id };
   }
 
   async catchUp(): Promise<void> {

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Closed } from '#model/record-schemas.ts';
+import { Bytes, Closed, Whole } from '#model/record-schemas.ts';
 
 /** Each role includes the ones before it. */
 export const ROLES = ['viewer', 'submitter', 'operator', 'admin'] as const;
@@ -31,7 +31,12 @@ export const USER_LIMITS = {
   waitingChecks: 16,
   stayMs: 30 * 86_400_000,
   qrCodeMs: 2 * 60_000,
+  recoveryCodes: 10,
+  /** Three of a million codes are right at any time, so the limit on guesses must be low. */
+  codeGuesses: 20,
+  codeGuessWindowMs: 86_400_000,
 } as const;
+export const SECOND_FACTOR_SINCE = 13;
 
 /** Not the default port of `api.listen`, which may have other addresses and the owner's certificate. */
 export const PAGE_PORT = 7444;
@@ -82,16 +87,40 @@ export const TypedName = text(128);
 /** No string schema, whose errors would quote the value. */
 export const Password = Type.Unknown({ description: 'a password, as a string' });
 
+export const Code = Type.String({
+  minLength: 1,
+  maxLength: 64,
+  description: "an authenticator app's code, or a recovery code",
+});
+
 const cost = (maximum: number) => Type.Integer({ minimum: 1, maximum });
 /** The parameters and the result of scrypt. */
 const PasswordHash = Closed({ N: cost(2 ** 17), r: cost(8), p: cost(16), salt: text(64), key: text(64) });
 export type PasswordHash = Static<typeof PasswordHash>;
 
-export const UserView = Type.Object({ name: Name, role: Role, createdAt: Type.Number() });
+const USER = { name: Name, role: Role, createdAt: Type.Number() };
+export const UserView = Type.Object({ ...USER, hasSecondFactor: Type.Optional(Type.Boolean()) });
 export type UserView = Static<typeof UserView>;
 /** `stamp` is random, and new after each change. A session is valid only while its `userStamp` equals it. */
-export const UserRecord = Closed({ ...UserView.properties, password: PasswordHash, stamp: text(16) });
+export const UserRecord = Closed({ ...USER, password: PasswordHash, stamp: text(16) });
 export type UserRecord = Static<typeof UserRecord>;
+
+/** `sealed` is the encrypted TOTP secret. No code of `lastStep` or an earlier time step is accepted again. */
+export const SecondFactor = Closed({
+  sealed: Bytes,
+  lastStep: Whole(),
+  lastAttempt: text(16),
+  recoveryHashes: Type.Array(text(64), { maxItems: USER_LIMITS.recoveryCodes }),
+});
+export type SecondFactor = Static<typeof SecondFactor>;
+
+export const SecondFactorView = Type.Object({
+  enabled: Type.Boolean(),
+  recoveryCodes: Type.Integer({ description: 'how many are unused' }),
+});
+export type SecondFactorView = Static<typeof SecondFactorView>;
+export const NewSecret = Type.Object({ secret: Type.String(), uri: Type.String({ description: 'for a QR code' }) });
+export type NewSecret = Static<typeof NewSecret>;
 
 const Device = Closed({ label: text(64), address: text(64) });
 export type Device = Static<typeof Device>;

@@ -16,6 +16,7 @@ import {
   ApiTokenView,
   AuditEntry,
   Changed,
+  Code,
   EndpointView,
   Identity,
   IssuedToken,
@@ -30,6 +31,7 @@ import {
 } from './model.ts';
 import { redeem } from './qr-codes.ts';
 import { createAttemptLimit } from './rate-limit.ts';
+import { isCodeMissing, type SecondFactors } from './second-factor.ts';
 
 const NewToken = fields({
   name: Name,
@@ -42,6 +44,7 @@ const SignIn = fields({
   token: Type.Optional(Type.String()),
   user: Type.Optional(Type.String()),
   password: Type.Optional(Password),
+  otp: Type.Optional(Code),
   stay: Type.Optional(Type.Boolean({ description: 'with a password: for 30 days instead of 12 hours' })),
 });
 const OwnIdentity = Type.Object({ ...Identity.properties, isUser: Type.Optional(Type.Boolean()) });
@@ -57,7 +60,9 @@ function expectNoSession(principal: Principal): Principal {
 
 /** The audit log is no place for these, since strangers could flush it. The limit on attempts bounds their number here. */
 function logFailedSignIn({ driver, log }: FeatureContext, request: FastifyRequest, error: Error): void {
-  if (!hasCode(error, 'unauthorized')) return;
+  if (!hasCode(error, 'unauthorized', 'forbidden') || isCodeMissing(error)) return;
+  // A request for another host or origin is refused before its body is read, and is not counted.
+  if (request.body === undefined) return;
   // An unknown name is left out, because it may be a password that was typed into the wrong field.
   const user = users.get(driver.peer.state(), userName((request.body as Static<typeof SignIn>).user ?? ''))?.name;
   log.warn({ address: clientAddress(request), user, reason: error.message }, 'a sign-in failed');
@@ -97,6 +102,7 @@ export function sessionRoutes(
   credentials: Credentials,
   listeners: Listeners,
   audit: AuditLog,
+  codes: SecondFactors,
 ): void {
   const countAttempt = createAttemptLimit(() => performance.now());
   app.post(
@@ -127,14 +133,16 @@ export function sessionRoutes(
       onError: async (request, _reply, error) => logFailedSignIn(ctx, request, error),
     },
     async (request, reply) => {
-      const { code, token, user, password, stay = false } = request.body;
+      const { code, token, user, password, otp, stay = false } = request.body;
       if ([code, token, user].filter((one) => one !== undefined).length !== 1)
         throw new TaskOrgError('invalid_input', 'expected either code or token, or user and password');
       const device = deviceOf(request);
       let principal: Principal;
-      if (user !== undefined)
-        principal = { ...(await credentials.verifyPassword(user, password, device.address)), stay };
-      else if (code !== undefined) principal = await redeem(ctx, credentials, code);
+      if (user !== undefined) {
+        const { name, role, stamp } = await credentials.verifyPassword(user, password, device.address);
+        await codes.verify({ name, stamp }, otp);
+        principal = { name, role, userStamp: stamp, expiresAt: null, stay };
+      } else if (code !== undefined) principal = await redeem(ctx, credentials, code);
       else principal = expectNoSession(await credentials.verify(token?.trim() ?? ''));
       if (principal.userStamp) audit.track(request, reply, principal);
       return withIsUser(await credentials.openSession(principal, device));

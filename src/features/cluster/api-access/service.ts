@@ -11,6 +11,8 @@ import { Listeners, type PublishedPage } from './listeners.ts';
 import { METHOD_REDEEM, qrCodeRoute } from './qr-codes.ts';
 import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
 import type { Scope, StackLookups } from './scope.ts';
+import { SecondFactors } from './second-factor.ts';
+import { secondFactorRoutes } from './second-factor-routes.ts';
 import { swaggerUiRoutes } from './swagger-ui.ts';
 import { deviceRoutes, userRoutes } from './user-routes.ts';
 import { nodeName } from '#services/api/views.ts';
@@ -42,7 +44,9 @@ export function createAccessService(ctx: FeatureContext, lookups: StackLookups, 
     },
     routes: (app, api) => {
       tokenRoutes(app, api, credentials);
-      sessionRoutes(app, ctx, credentials, listeners, audit);
+      const codes = new SecondFactors(api);
+      sessionRoutes(app, ctx, credentials, listeners, audit, codes);
+      secondFactorRoutes(app, api, credentials, codes);
       qrCodeRoute(app, api, credentials, listeners);
       userRoutes(app, api, credentials);
       deviceRoutes(app, credentials);

@@ -5,7 +5,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
 import { fields, type Routes, route } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
-import { putUser, removeUser, users } from './core.ts';
+import { putUser, removeUser, secondFactors, users } from './core.ts';
 import type { Credentials } from './credentials.ts';
 import { principalOf } from './guard.ts';
 import {
@@ -38,6 +38,7 @@ export function userRoutes(app: Routes, api: ApiContext, credentials: Credential
       name,
       role,
       createdAt,
+      ...(secondFactors.get(api.driver.peer.state(), name) && { hasSecondFactor: true }),
     })).sort((a, b) => (a.name < b.name ? -1 : 1)),
   }));
   app.post('/users', route('admin', 'Add a user', Changed, { body: NewUser }), async ({ body }) => {
@@ -78,14 +79,9 @@ export function userRoutes(app: Routes, api: ApiContext, credentials: Credential
       bodyLimit: 2048,
     },
     async (request) => {
-      const { id, name, userStamp } = principalOf(request);
-      if (!id || !userStamp)
-        throw new TaskOrgError('refused', 'you are not signed in as a user', { hint: 'use task-org user passwd' });
-      const user = await credentials.user(name);
-      if (!(await passwords.matches(request.body.current, `change ${userStamp}`, user.password)))
-        throw new TaskOrgError('forbidden', 'the current password is wrong');
+      const { user, keepSession } = await credentials.confirmPassword(principalOf(request), request.body.current);
       const password = await passwords.hash(request.body.password);
-      return save({ ...user, password }, { replaces: userStamp, keepSession: id });
+      return save({ ...user, password }, { replaces: user.stamp, keepSession });
     },
   );
 }

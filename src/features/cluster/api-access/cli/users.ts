@@ -11,6 +11,7 @@ const USER_COLUMNS: Column<UserView>[] = [
   { title: 'NAME', value: ({ name }) => name },
   { title: 'ROLE', value: ({ role }) => role },
   { title: 'CREATED', value: ({ createdAt }) => age(createdAt) },
+  { title: 'SECOND FACTOR', value: ({ hasSecondFactor }) => (hasSecondFactor ? 'yes' : '') },
 ];
 const DEVICE_COLUMNS: Column<DeviceView>[] = [
   { title: 'ID', value: ({ id }) => id },
@@ -87,6 +88,13 @@ export function userCommands(program: Command): void {
     async (client, name: string) => {
       await client.json('DELETE', path(name));
       print(userName(name));
+    },
+  );
+  clientAction(
+    verb('reset-2fa <name>', "remove a user's second factor, and sign out their devices", 'reset-2fa owner'),
+    async (client, name: string) => {
+      const { changed } = await client.json<{ changed: boolean }>('DELETE', `${path(name)}/second-factor`);
+      print(changed ? userName(name) : `${userName(name)} has no second factor`);
     },
   );
   const devices = listOptions(verb('devices', 'list signed-in devices', 'devices --filter name=owner'));
