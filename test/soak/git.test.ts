@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { chmodSync, chownSync, mkdirSync, readFileSync, renameSync, symlinkSync, utimesSync } from 'node:fs';
+import { chmodSync, chownSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, utimesSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { HostProcess } from '#chaos/scenario/hosts/types.ts';
@@ -115,6 +115,56 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       expect(await home.restartedSince(before)).toEqual(['notes']);
       expect(await home.lab.run(1, ['sh', '-c', 'docker inspect $(docker ps -q)'])).not.toContain('git-clones');
     });
+
+    it('a commit of several stacks is compared without a failure', async () => {
+      home.server.push('Both', { 'notes/www/other': '1', 'site/www/other': '1' });
+      const { code, stderr } = await home.cli('git sync');
+      expect([code, stderr.match(/.*is being checked: .*/g)]).toEqual([0, null]);
+      expect([await home.get(8201, 'other'), await home.get(8202, 'other')]).toEqual(['1', '1']);
+    });
+
+    it('a clone changes a variable without a warning, and drops none without being asked', async () => {
+      const plain = { 'site/compose.yaml': site(8202, { environment: { TOKEN: '$TOKEN' } }) };
+      write({ ...plain, 'site/.env': 'TOKEN=first' });
+      await home.must(UPDATE, 'site');
+      await push({ 'site/compose.yaml': site(8202, { environment: { TOKEN: '$TOKEN', MORE: '1' } }) }, 'site');
+      const token = async () => (await home.must('exec site-web sh -c', '', 'echo $TOKEN')).trim();
+      rmSync(join(home.server.work, 'site/.env'));
+      const refused = { code: 1, stderr: expect.stringContaining('the file .env, the variable TOKEN') };
+      expect([await home.cli(UPDATE, 'site'), await token()]).toMatchObject([refused, 'first']);
+      write({ 'site/.env': 'TOKEN=second' });
+      const updated = { code: 0, stderr: expect.not.stringContaining('warning') };
+      expect([await home.cli(UPDATE, 'site'), await token()]).toMatchObject([updated, 'second']);
+      await push({ 'site/compose.yaml': site(8202) }, 'site');
+      write(plain);
+      expect((await home.cli(`${UPDATE} --dry-run`, 'site')).stderr).toContain('has the Compose files of git:home');
+      write({ 'site/compose.yaml': site(8202) });
+    });
+
+    it.skipIf(lacks('program:docker-compose'))(
+      'an adopted writable folder is named, and is delivered once it is renamed',
+      async () => {
+        const mounting = (volume: string) => ({ 'old/compose.yaml': site(8203, { volumes: [volume] }) });
+        write({ ...mounting('./conf:/www'), 'old/conf/text': 'adopted' });
+        await home.lab.run(1, ['sh', '-c', `cd ${home.server.work}/old && docker-compose up -d`]);
+        await home.must('adopt old --yes');
+        await push({}, 'old');
+        await home.must('git approve old --yes');
+        expect(await push({ 'old/conf/text': 'pushed' }, 'old')).toMatchObject({
+          state: 'held',
+          detail: expect.stringContaining('its files in conf have changed, and an approval does not deliver them'),
+        });
+        renameSync(join(home.server.work, 'old/conf'), join(home.server.work, 'old/config'));
+        expect((await push(mounting('./config:/www'), 'old')).detail).toContain('would no longer be mounted');
+        expect(await push(mounting('./config:/www:ro'), 'old')).toMatchObject({ state: 'deployed' });
+        await expect.poll(() => home.get(8203, 'text').catch(String)).toBe('pushed');
+        expect(await push({ 'old/config/text': 'again' }, 'old')).toMatchObject({ state: 'deployed' });
+        expect(await home.get(8203, 'text')).toBe('again');
+        rmSync(join(home.server.work, 'old'), { recursive: true });
+        await push({}, 'old');
+        for (const args of ['compose -p old down', 'git sync']) await home.must(args);
+      },
+    );
 
     it("SOPS supplies some variables, and the cluster's others stay", async () => {
       const key = home.server.file('age.key');
@@ -240,7 +290,10 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       const before = await home.containers();
       renameSync(join(home.server.work, 'notes'), join(home.server.work, 'wiki'));
       expect(await push({}, 'notes')).toMatchObject({ state: 'missing' });
-      expect((await home.link('wiki')).state).toMatch(/held|invalid/);
+      expect(await home.link('wiki')).toMatchObject({
+        state: 'invalid',
+        next: expect.stringContaining('add name: notes'),
+      });
       expect(await push({ 'wiki/compose.yaml': { name: 'notes', ...notes() } }, 'notes')).toMatchObject({
         state: 'deployed',
         path: 'wiki',

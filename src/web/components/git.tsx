@@ -19,7 +19,9 @@ function Review({ stack }: { stack: string }) {
     <Loaded query={query}>
       {({ detail, difference, digest, policy }) => (
         <>
-          <p>{detail}</p>
+          <p>
+            {stack}: {detail}
+          </p>
           {difference && <pre>{difference}</pre>}
           <input type="hidden" name="digest" value={digest} />
           {policy.window && <Check name="now" label="Do not wait for the window (--now)" />}

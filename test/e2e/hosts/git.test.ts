@@ -84,7 +84,8 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       await home.serve('sshd', command);
       const before = await home.containers();
       home.server.authorize(await home.must(`git add home ${url} --path stacks/* --monitor 2s --interval 5s`));
-      const table = await home.must('git sync');
+      const { stdout: table, stderr } = await home.cli('git sync');
+      expect(stderr, 'no comparison fails').not.toContain('is being checked: ');
       expect(table.match(/ deployed .* Add the stacks/g)).toHaveLength(SITES.length + 1);
       expect(await home.restartedSince(before)).toEqual(SITES);
       expect(await home.get(8101, 'text')).toBe('first');

@@ -74,3 +74,6 @@ export function planStoredMounts(
   diagnostics.throwErrors();
   return { ...planMounts({ ...project, deployed, seeds }, services), emptySeeds };
 }
+
+/** A deployment from git has the author `git:REPOSITORY COMMIT`. No user or token has a colon in its name. */
+export const isFromGit = (author: string): boolean => author.startsWith('git:');

@@ -86,8 +86,8 @@ export const Deployed = Closed({
   /** The stack's files and binds that came from git, and a digest of what the cluster then had at those paths. */
   paths: Type.Array(Str(1024)),
   stored: Digest,
-  /** A digest of git's files in folders that cannot be delivered. It is absent if there are none. */
-  undelivered: Type.Optional(Digest),
+  /** The folders that cannot be delivered, each with a digest of git's files in it. It is absent if there are none. */
+  undelivered: Type.Optional(Type.Array(Closed({ name: Str(1024), digest: Digest }))),
 });
 export type Deployed = Static<typeof Deployed>;
 

@@ -40,6 +40,7 @@ export const LinkView = Type.Object({
   notes: Type.Array(Type.String()),
   policy: Policy,
   isComparing: Type.Boolean({ description: 'the state is about to be determined again' }),
+  isRetrying: Type.Boolean({ description: 'the last comparison has failed, and is repeated' }),
 });
 export type LinkView = Static<typeof LinkView>;
 

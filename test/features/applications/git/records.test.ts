@@ -414,7 +414,10 @@ describe('a stack', () => {
     const h = home();
     h.push({ blog: 1 });
     h.push({ blog: 1, shop: 1 });
-    expect([h.compare(), h.link().questions]).toEqual(['hold', [expect.stringContaining('that did not come from git')]]);
+    expect([h.compare(), h.link().questions]).toEqual([
+      'hold',
+      [expect.stringContaining('that did not come from git')],
+    ]);
     h.approve();
     expect([h.compare(), ...h.summary()]).toEqual(['link', 'deployed', 1, 'app:1']);
     expect(h.deploy(2)).toBe('completed');
@@ -439,7 +442,7 @@ describe('the verdict', () => {
 
   test.each<[string, Partial<Comparison>]>([
     ['it was edited outside git (revision 2)', { isDrifted: true }],
-    ['a folder that is not delivered', { after: { ...after, undelivered: digest(5) } }],
+    ['its files in conf.d have changed', { after: { ...after, undelivered: [{ name: 'conf.d', digest: digest(5) }] } }],
     ['neither git nor the cluster sets KEY', { questions: ['neither git nor the cluster sets KEY'] }],
     ['Docker has this project on n1, n2', { underDocker: ['n1', 'n2'] }],
     ['a volume moves, so it would be deployed as by up', { irreversible: 'a volume moves' }],
@@ -577,12 +580,12 @@ describe('alerts', () => {
     expect(alertTypes(h)).toEqual(['git.failing']);
   });
 
-  test('name a stack that could not be compared for 15 minutes', () => {
+  test('name a stack that could not be compared for 3 minutes', () => {
     const h = linked();
     h.push(2);
     h.accept('git.compared', { stack: 'shop', stamp: h.link().stamp, state: 'pending', reason: 'disk full' });
     expect(h.problems()).toEqual([]);
-    h.advanceClock(16 * MINUTE);
+    h.advanceClock(4 * MINUTE);
     expect([h.problems(), alertTypes(h)]).toEqual([['shop pending'], ['git.failing']]);
   });
 });

@@ -1,15 +1,16 @@
-import { readFileSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { basename, relative, resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { sameValue } from '#core/state/stable.ts';
+import { ignoreNotFound } from '#model/errors.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { printWarnings } from '#terminal/output.ts';
 import { ignoreUnavailable } from '#features/data/project-volumes/client.ts';
 import type { MountPlan } from '#features/data/project-volumes/document.ts';
 import type { RevisionList, StoredProject } from '../files-schemas.ts';
 import { discoverFiles, type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
-import { mountSettings } from '../stored-project.ts';
+import { isFromGit, mountSettings, storedOptions } from '../stored-project.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
 import type { UpFlags } from './up-flags.ts';
@@ -86,6 +87,23 @@ export function captureProject(
 
 const textsOf = ({ files }: StoredProject) => Object.fromEntries(files.map(({ path, text }) => [path, text]));
 
+const composeTextsOf = ({ files }: StoredProject): string[] =>
+  files.flatMap(({ role, text }) => (role === 'compose' ? text.replace(/\r\n?/g, '\n') : []));
+
+/** Names the files of variables and the variables that the cluster has and `local` lacks, as a fresh clone lacks its `.env`. */
+export async function lostValues(client: ApiClient, project: Project, local: StoredProject): Promise<string[]> {
+  const stored = (await fetchProject(client, project.name).catch(ignoreNotFound))?.project;
+  if (stored === undefined) return [];
+  const before = unlessInvalid(() => loadProject(storedOptions(project.name, stored)));
+  const isLost = (path: string): boolean => !(path in textsOf(local) || existsSync(resolve(local.directory, path)));
+  return [
+    ...stored.files.flatMap(({ role, path }) => (role === 'env' && isLost(path) ? `the file ${path}` : [])),
+    ...[...project.diagnostics.unsetVariables.keys()].flatMap((name) =>
+      before?.variables.get(name) ? `the variable ${name}` : [],
+    ),
+  ];
+}
+
 /**
  * Returns a check that warns, once for each edit in the page, if `local` would undo it. It asks only at a terminal: scripts go on,
  * as they always have. The check resolves to the edit if `local` includes it.
@@ -101,10 +119,14 @@ export function editCheck(client: ApiClient, name: string, options: LoadOptions,
     if (options.kept?.edit?.at === edit.at) return edit;
     const isSame = sameValue([textsOf(local), local.variables], [textsOf(project), project.variables]);
     if (isSame || project.edit?.folder === folder) return { ...edit, folder };
+    // A clone has variables of its own, so only its Compose files can be outdated.
+    if (isFromGit(edit.by) && sameValue(composeTextsOf(local), composeTextsOf(project))) return undefined;
     answered = edit.at;
     const when = `${new Date(edit.at).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
     printWarnings([
-      `${edit.by} edited ${name} in the page or through the API at ${when} (revision ${edit.revision}), and these files lack that edit`,
+      isFromGit(edit.by)
+        ? `${name} has the Compose files of ${edit.by} since ${when}, and these differ from them`
+        : `${edit.by} edited ${name} in the page or through the API at ${when} (revision ${edit.revision}), and these files lack that edit`,
       `to get it: task-org compose -p ${name} checkout DIR --revision ${revision}`,
     ]);
     if (process.stdin.isTTY && !flags.dryRun) await confirm('Deploy these files, and undo that edit?', flags.yes);

@@ -16,7 +16,7 @@ export { prepare } from './up-prepare.ts';
 export { hasDriverOptions } from '../translate/shares.ts';
 export { describeDelivery } from './bind-plan.ts';
 export { prepareEdit } from './edit.ts';
-export { editCheck } from './kept-files.ts';
+export { editCheck, lostValues } from './kept-files.ts';
 export { otherNames } from './other-names.ts';
 export { describeAction } from './up-plan.ts';
 export { Diagnostics } from '../loader/diagnostics.ts';

@@ -20,6 +20,7 @@ import {
 } from '../core/revisions.ts';
 import { isKeepable, type StoredProject, TOO_LARGE } from '../files-schemas.ts';
 import { type FilesRef, type RevisionStep, stackTasks } from '../model.ts';
+import { isFromGit } from '../stored-project.ts';
 import { openProject, sealProject } from '../sealed-project.ts';
 
 export type Author = Pick<RevisionStep, 'by' | 'origin'>;
@@ -104,7 +105,11 @@ export function planRevision(
     specs.some((one) => one.name === spec.name) ? [] : spec,
   );
   const isEdited = !sameValue([given.files, given.variables], [last?.project.files, last?.project.variables]);
-  const own = isEdited ? { revision: present + 1, at: api.clock.wall(), by: author.by } : last?.project.edit;
+  const earlier = last?.project.edit;
+  // A commit leaves an edit of the variables in place, so a folder that lacks it still gets its warning.
+  const keepsEdit =
+    !isEdited || (isFromGit(author.by) && earlier !== undefined && !isFromGit(earlier.by) && !earlier.folder);
+  const own = keepsEdit ? earlier : { revision: present + 1, at: api.clock.wall(), by: author.by };
   const edit = author.origin === 'cli' ? given.edit : own;
   const project = { ...given, deployed: deployedFacts([...others, ...specs]), ...(edit && { edit }) };
   // The directory is ignored, so that a CI job that deploys from a new folder each time adds no revision.

@@ -6,7 +6,7 @@ import { type Column, type ListOptions, note, printList, printWarnings } from '#
 import type { GitView, LinkView, RepositoryView } from '../schemas.ts';
 
 const POLL_MS = 300;
-/** A command tolerates a silent peer for this long, because the peer may be restarting. */
+/** A command tolerates a silent peer for this long, because the peer may be restarting. The same goes for a failing comparison. */
 const SILENCE_MS = 60_000;
 
 const COLUMNS: Column<LinkView>[] = [
@@ -37,7 +37,7 @@ export function printStacks({ repositories, items }: GitView, options: ListOptio
 
 export const hasFailed = ({ repositories, items }: GitView): boolean =>
   repositories.some(({ error }) => error !== undefined) ||
-  items.some(({ state }) => state === 'failed' || state === 'invalid');
+  items.some(({ state, isRetrying }) => isRetrying || state === 'failed' || state === 'invalid');
 
 /** Waits until the master has dealt with what `select` leaves of the list, and with `untilDeployed` until its updates have ended. */
 export async function untilSettled(
@@ -46,6 +46,7 @@ export async function untilSettled(
   untilDeployed: boolean,
 ): Promise<GitView> {
   const shown = new Map<string, string>();
+  let succeededAt = Date.now();
   for (let heardAt = Date.now(); ; await delay(POLL_MS)) {
     const answer = await fetchGit(client).catch((error: unknown) => {
       if (!hasCode(error, 'unreachable', 'timeout') || Date.now() - heardAt > SILENCE_MS) throw error;
@@ -57,7 +58,9 @@ export async function untilSettled(
     for (const { stack, detail } of [...deploying, ...view.items.filter(({ state }) => state === 'pending')])
       if (shown.get(stack) !== detail && shown.set(stack, detail)) note(escapeLine(`${stack}: ${detail}`));
     const isUnreachable = (name: string): boolean => view.repositories.some((one) => one.name === name && one.error);
-    const isComparing = view.items.some((one) => one.isComparing && !isUnreachable(one.repository));
+    if (!view.items.some(({ isRetrying }) => isRetrying)) succeededAt = Date.now();
+    const isGivenUp = ({ isRetrying }: LinkView): boolean => isRetrying && Date.now() - succeededAt > SILENCE_MS;
+    const isComparing = view.items.some((one) => one.isComparing && !isUnreachable(one.repository) && !isGivenUp(one));
     if (!isComparing && deploying.length === 0 && !view.repositories.some(({ isPolling }) => isPolling)) return view;
   }
 }

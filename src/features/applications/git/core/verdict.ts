@@ -38,17 +38,20 @@ export type Verdict =
 /** These stand in the way even if no task would change. */
 function questionsAboutFiles(state: ClusterState, stack: string, link: Link, found: Comparison): (string | false)[] {
   const { deployed } = link;
+  const changed = (found.after.undelivered ?? []).filter(
+    (one) => deployed !== undefined && !deployed.undelivered?.some(({ digest }) => digest === one.digest),
+  );
   return [
     !link.isClaimed &&
       (link.existed ?? hasServices(state, stack)) &&
       `the cluster has a stack ${stack} that did not come from git; once it is linked, whoever can push can change it and read its secrets`,
     found.isDrifted &&
       (found.changesTasks || deployed?.digest === link.latest.digest) &&
-      `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit`,
-    deployed !== undefined &&
-      found.after.undelivered !== undefined &&
-      found.after.undelivered !== deployed.undelivered &&
-      'files have changed in a folder that is not delivered; copy them in with task-org compose cp',
+      `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit; to keep it, commit the files of task-org compose -p ${stack} checkout DIR`,
+    ...changed.map(
+      ({ name }) =>
+        `its files in ${name} have changed, and an approval does not deliver them, since that folder's data is in the cluster; copy them with task-org compose -p ${stack} cp, or let git deliver them: rename the folder, and mount it with :ro`,
+    ),
   ];
 }
 

@@ -3,10 +3,23 @@ import { describeCommit, describeUpdate, pausedUpdate } from '#features/applicat
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
 import { fetchStates, type Link, links, repositories } from '../model.ts';
 import type { LinkView } from '../schemas.ts';
-import { approvalDigest, isDown, needsComparison, policyOf } from './link-state.ts';
+import { approvalDigest, isDown, linksOf, needsComparison, policyOf } from './link-state.ts';
 
-/** A server may be down for this long, as for its own update, before that counts as a problem. So may a comparison fail. */
+/** A server may be down for this long, as for its own update, before that counts as a problem. */
 const PATIENCE_MS = 15 * 60_000;
+/** A comparison may fail for this long, as during a failover. */
+const COMPARISON_MS = 3 * 60_000;
+
+const isRetrying = ({ state, reason }: Link): boolean => state === 'pending' && reason !== '';
+
+/** A stack that git has never deployed may lack a file outside git, or be another stack's renamed folder. */
+function correctionFor(state: ClusterState, link: Link): string {
+  if (link.deployed !== undefined) return 'push a correction; or, if you change the cluster instead: task-org git sync';
+  const [missing] = linksOf(state, link.repository).find(([, { isMissing }]) => isMissing) ?? [];
+  return missing === undefined
+    ? 'push a correction; or, if it needs a file that is outside git, run task-org up once in a clone that has it'
+    : `if this is the renamed folder of ${missing}, add name: ${missing} to its Compose file; otherwise push a correction`;
+}
 
 function describeLink(state: ClusterState, stack: string, link: Link): Pick<LinkView, 'state' | 'detail' | 'next'> {
   const about = describeCommit(link.latest.commit);
@@ -17,7 +30,7 @@ function describeLink(state: ClusterState, stack: string, link: Link): Pick<Link
     return {
       state: 'missing',
       detail: `git no longer has ${link.path}, and the stack runs on`,
-      next: `to remove it: task-org compose -p ${stack} down; to keep it without git: task-org git unlink ${stack}`,
+      next: `if you renamed the folder, add name: ${stack} to its Compose file; to remove it: task-org compose -p ${stack} down; to keep it without git: task-org git unlink ${stack}`,
     };
   if (link.approval === undefined && isDown(state, stack, link))
     return { state: 'down', detail: 'it was taken down, so no commit is deployed', next: `to start it: ${approve}` };
@@ -34,7 +47,7 @@ function describeLink(state: ClusterState, stack: string, link: Link): Pick<Link
       return {
         state: 'invalid',
         detail: `${about} cannot be deployed: ${link.reason}`,
-        next: 'push a correction; or, if you change the cluster instead: task-org git sync',
+        next: correctionFor(state, link),
       };
     case 'failed':
       return {
@@ -42,7 +55,7 @@ function describeLink(state: ClusterState, stack: string, link: Link): Pick<Link
         detail: `${about} failed, and ${link.reason}`,
         next: pausedUpdate(state, stack)
           ? `task-org compose -p ${stack} update --status`
-          : `push a correction, or try it again: task-org git retry ${stack}`,
+          : `push a correction or revert the commit; to try it again: task-org git retry ${stack}`,
       };
     default:
       return { state: link.state, detail: '' };
@@ -55,6 +68,7 @@ export const viewLink = (state: ClusterState, stack: string, link: Link): LinkVi
   ...(link.deployed && { deployed: link.deployed.commit }),
   ...{ latest: link.latest.commit, digest: approvalDigest(link), notes: link.notes ?? [] },
   ...{ policy: policyOf(state, link), isComparing: needsComparison(state, stack, link) },
+  isRetrying: isRetrying(link),
 });
 
 export interface GitProblem {
@@ -82,7 +96,7 @@ export function gitProblems(state: ClusterState, now: number): GitProblem[] {
   });
   const ofStacks = [...links.all(state)].flatMap(([name, link]): GitProblem[] => {
     const { state: shown, detail: problem, next = 'task-org git sync' } = describeLink(state, name, link);
-    const isStuck = shown === 'pending' && link.reason !== '' && now - link.changedAt > PATIENCE_MS;
+    const isStuck = shown === 'pending' && isRetrying(link) && now - link.changedAt > COMPARISON_MS;
     const isProblem =
       ['held', 'invalid', 'missing'].includes(shown) || (shown === 'failed' && !pausedUpdate(state, name));
     const id = `${name}/${shown}/${link.latest.digest}`;

@@ -45,7 +45,7 @@ export class Checkout {
     await rm(dirname(source.root), { recursive: true, force: true });
     await mkdir(source.root, { recursive: true });
     const root = await realpath(source.root);
-    const listing = await git(['ls-tree', '-r', '-l', '-z', commit], { env: { GIT_DIR: gitDir } });
+    const listing = await git(['ls-tree', '-r', '-l', '-z', commit], { cwd: root, env: { GIT_DIR: gitDir } });
     const entries = [...listing.matchAll(/(\d+) \w+ (\w+) +(\S+)\t([^\0]*)\0/g)].map(
       ([, mode = '', id = '', size, path = '']) => ({ path: join(root, path), mode, id, sizeBytes: Number(size) || 0 }),
     );

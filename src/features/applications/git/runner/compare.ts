@@ -126,7 +126,9 @@ export async function compare({ source, known, deployed, choices }: Requests['co
       digest,
       paths,
       stored,
-      ...(binds.undelivered.size > 0 && { undelivered: files.digest(binds.undelivered) }),
+      ...(binds.undelivered.size > 0 && {
+        undelivered: [...binds.undelivered].map((one) => ({ name: one[0], digest: files.digest([one]) })),
+      }),
     },
     changesTasks: plan.steps.some(isChange),
     isDrifted: isEdited && presentAt(paths) !== stored,

@@ -13,8 +13,10 @@ process.umask(0o022);
 let upload: (() => Promise<void>) | undefined;
 
 async function answer(request: Request): Promise<Answers[keyof Answers]> {
-  if (request.type === 'scan') return await scan(request);
   if (request.type === 'upload') return (await upload?.()) ?? {};
+  // The last comparison has left this process in a checkout that is about to be deleted.
+  process.chdir('/');
+  if (request.type === 'scan') return await scan(request);
   const { upload: next, ...comparison } = await compare(request);
   upload = next;
   return comparison;

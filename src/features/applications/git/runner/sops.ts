@@ -28,7 +28,7 @@ function formatOf(text: string, name: string): string {
 export async function decryptInPlace(path: string, name: string, key: string | undefined): Promise<void> {
   if (key === undefined)
     throw new TaskOrgError('invalid_input', `${name} is encrypted with SOPS, and the cluster has no key for it`, {
-      hint: 'give it an age key with task-org git set --sops-key-file FILE',
+      hint: 'give it an age key with task-org git set REPOSITORY --sops-key-file FILE',
     });
   const format = formatOf(await readFile(path, 'utf8'), name);
   const env = {

@@ -83,8 +83,8 @@ export class Clone {
       ],
     }).catch((cause: TaskOrgError) => {
       const hint = isWeb
-        ? `check the URL, and the token (task-org git set ${this.#repository.name} --token-file FILE)`
-        : `check the URL, and that the server has the deploy key${hostKey ? ' and its earlier host key' : ''} (task-org git key ${this.#repository.name})`;
+        ? `check the server, the URL and the token (task-org git set ${this.#repository.name} --token-file FILE)`
+        : `check the URL, and that the server is up and has the deploy key${hostKey ? ' and its earlier host key' : ''} (task-org git key ${this.#repository.name})`;
       throw new TaskOrgError(cause.code, cause.message, { cause, hint: cause.hint ?? hint });
     });
   }

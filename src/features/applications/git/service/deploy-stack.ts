@@ -151,7 +151,9 @@ export async function deployStack(round: Round, stack: string, link: Link): Prom
   const revision = revisionOf(api.driver.peer.state(), stack);
   const verdict = await carryOut(round, stack, link).catch((error: unknown): Verdict => {
     signal.throwIfAborted();
-    return { state: mayPass(error) ? 'pending' : 'invalid', reason: fitted(describeError(error)) };
+    const reason = fitted(describeError(error));
+    if (mayPass(error)) api.log.warn({ stack, reason }, 'a stack will be compared with git again');
+    return { state: mayPass(error) ? 'pending' : 'invalid', reason };
   });
   if (verdict === undefined) return true;
   const isFinal = verdict.state !== 'pending';

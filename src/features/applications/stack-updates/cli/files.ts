@@ -1,11 +1,14 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { shortList } from '#model/short-list.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import type { DeployView } from '#features/applications/compose/schemas.ts';
 import type { UpdateRequest, UpdateView } from '../model.ts';
+
+const NAMES_SHOWN = 10;
 
 export interface FileOptions {
   readonly dryRun?: boolean;
@@ -31,6 +34,12 @@ export async function updateFiles(
   for (const warning of [...project.diagnostics.warnings, ...edit.renamed, ...(abandoned ? [abandoned] : [])])
     printWarnings([warning]);
   await checkEdit?.();
+  const lost = files ? await tools.lostValues(client, project, files) : [];
+  if (lost.length > 0)
+    printWarnings([
+      `the cluster has ${shortList(lost, NAMES_SHOWN)}, which this folder lacks, and the update would drop those values`,
+      `to get them: task-org compose -p ${project.name} checkout DIR`,
+    ]);
   const refusal = (reason: string, hint?: string): TaskOrgError =>
     new TaskOrgError('refused', `stack ${project.name} was not changed: ${reason}`, hint === undefined ? {} : { hint });
   const [withheld] = edit.binds.view.filter((bind) => bind.withheld);
@@ -42,6 +51,7 @@ export async function updateFiles(
       'deploy that part of the edit by itself with task-org up',
     );
   if (flags.dryRun) return plan;
+  if (lost.length > 0) await confirm('Update without those values?', flags.yes);
   if (abandoned !== undefined) await confirm('Update without that data?', flags.yes);
   const needs = plan.steps.filter(({ service }) => project.services.has(service));
   // The update pulls what is missing, and leaves the images of unchanged tags as they are.
