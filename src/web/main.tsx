@@ -5,13 +5,10 @@ import { toast } from './components/forms.tsx';
 import { Empty, ErrorNotice, NotFound } from './components/layout.tsx';
 import { lazy } from './components/lazy.tsx';
 import { applyTheme, Sidebar } from './components/sidebar.tsx';
-import { Chain, Chains } from './pages/chains.tsx';
-import { Events } from './pages/events.tsx';
 import { Machine, Machines } from './pages/machines.tsx';
 import { Overview } from './pages/overview.tsx';
 import { resumeSession, SignIn } from './pages/sign-in.tsx';
 import { Stack, Stacks } from './pages/stacks.tsx';
-import { Strategies, Strategy } from './pages/strategies.tsx';
 import { Task } from './pages/task.tsx';
 import { Tasks } from './pages/tasks.tsx';
 import { cluster, connectionError, watchCluster } from './state/cluster.ts';
@@ -46,10 +43,16 @@ const PAGES = new Map<string, [index: FunctionComponent, detail?: FunctionCompon
     ['jobs', [lazy(() => import('./pages/jobs.tsx'), 'Jobs'), lazy(() => import('./pages/job.tsx'), 'Job')]],
     ['code', [lazy(() => import('./pages/code.tsx'), 'Runs'), lazy(() => import('./pages/code.tsx'), 'Run')]],
     ['executors', [lazy(() => import('./pages/executors.tsx'), 'Executors')]],
-    ['chains', [Chains, Chain]],
-    ['strategies', [Strategies, Strategy]],
+    ['chains', [lazy(() => import('./pages/chains.tsx'), 'Chains'), lazy(() => import('./pages/chains.tsx'), 'Chain')]],
+    [
+      'strategies',
+      [
+        lazy(() => import('./pages/strategies.tsx'), 'Strategies'),
+        lazy(() => import('./pages/strategies.tsx'), 'Strategy'),
+      ],
+    ],
     ['alerts', [lazy(() => import('./pages/alerts.tsx'), 'Alerts')]],
-    ['events', [Events]],
+    ['events', [lazy(() => import('./pages/events.tsx'), 'Events')]],
   ],
 );
 

@@ -14,7 +14,7 @@ import { REGISTRY_NEEDS } from '#test/fixtures/registry.ts';
 // The rules of docs/git.md and of `compose update --files`, with real containers on one machine. The tests build on each other.
 
 const HEALTHY = { test: 'wget -qO- 127.0.0.1/text', interval: '1s', retries: 3 };
-const UPDATE = 'compose update --files --monitor 1s --wait-timeout 8s';
+const UPDATE = 'compose update --files --monitor 1s';
 
 describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'program:age-keygen'))(
   'the rules of following git',
@@ -73,7 +73,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
         ...{ 'notes/www/text': 'b', 'notes/.env': 'A=2\nB=kept', 'notes/key.txt': 'K' },
       });
       expect((await home.cli('up --dry-run', 'notes')).stderr).toContain('task-org compose update --files');
-      expect(await home.cli(UPDATE, 'notes')).toMatchObject({
+      expect(await home.cli(`${UPDATE} --wait-timeout 8s`, 'notes')).toMatchObject({
         code: 1,
         stdout: expect.stringContaining('was rolled back, with the data from before: web'),
       });
@@ -103,7 +103,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       server = await home.serve('https', command);
       home.server.push('Add the stacks');
       const before = await home.containers();
-      await home.must(`git add home ${url} --monitor 1s --wait-timeout 8s`, '', ...flags);
+      await home.must(`git add home ${url} --monitor 1s`, '', ...flags);
       expect((await home.must('git sync')).match(/ deployed /g)).toHaveLength(2);
       expect(await home.restartedSince(before)).toEqual(['site']);
     });

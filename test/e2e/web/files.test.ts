@@ -118,7 +118,7 @@ test.skipIf(lacks('soak'))('shows what a folder replaces, deletes only on reques
   await restore('--backup', first, '--yes', '--delete');
   expect(await inTask('ls trip')).toBe('cat.png\nnote');
   await inTask('echo kept >elsewhere');
-  await ok(...(/task-org (volume restore .*)/.exec(stderr)?.[1] ?? '').split(' '), '--yes');
+  await ok(...(/task-org (restore .*)/.exec(stderr)?.[1] ?? '').split(' '), '--yes');
   expect(await inTask('cat trip/note trip/late elsewhere')).toBe('two\nlate\nkept');
 });
 
