@@ -24,6 +24,8 @@ export const ago = (at: Amount): string => (at == null ? NONE : `${age(at)} ago`
 export const matches = (search: string, ...fields: (string | undefined)[]): boolean =>
   fields.join(' ').toLowerCase().includes(search.trim().toLowerCase());
 
-/** Some messages leave out their subject, which the command line shows in a column of its own. */
-export const describeEvent = ({ subject, message }: { subject: string; message: string }): string =>
-  subject === 'cluster' || message.includes(subject) ? message : `${subject}: ${message}`;
+/** The messages of these events leave out their subject, which the command line shows in a column of its own. */
+const WITHOUT_SUBJECT = /^(user|api-token|webhook|allow|invitation)\.|^(peer\.removed|task\.refused)$/;
+
+export const describeEvent = ({ type, subject, message }: Record<'type' | 'subject' | 'message', string>): string =>
+  WITHOUT_SUBJECT.test(type) ? `${subject}: ${message}` : message;

@@ -18,7 +18,7 @@ export const GIT_LIMITS = {
   reasonLength: 1024,
   differenceLength: 8 * 1024,
 } as const;
-export const POLL = { defaultMs: 60_000, leastMs: 5000, mostMs: 86_400_000 } as const;
+export const POLL = { defaultMs: 60_000, leastMs: 1000, mostMs: 86_400_000 } as const;
 
 export const RepositoryName = Type.String({ pattern: '^[a-z0-9][a-z0-9_-]{0,39}$' });
 export const Digest = Type.String({ pattern: '^[0-9a-f]{32}$' });

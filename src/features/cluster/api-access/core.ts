@@ -205,7 +205,7 @@ export const setSecondFactor = defineCommand({
     if (factor) secondFactors.put(change, name, factor);
     else secondFactors.delete(change, name);
     storeUser(change, { ...user, stamp }, keepSession);
-    addEvent(change, 'user.changed', name, `user ${name} has ${factor ? 'a' : 'no'} second factor now`);
+    addEvent(change, 'user.changed', name, `user has ${factor ? 'a' : 'no'} second factor now`);
     return OK;
   },
 });
@@ -229,12 +229,7 @@ export const useCode = defineCommand({
       ...(isStep && { lastStep: code }),
     });
     if (!isStep)
-      addEvent(
-        change,
-        'user.changed',
-        name,
-        `user ${name} used a recovery code, and has ${recoveryHashes.length} left`,
-      );
+      addEvent(change, 'user.changed', name, `user used a recovery code, and has ${recoveryHashes.length} left`);
     return OK;
   },
 });
