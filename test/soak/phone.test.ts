@@ -224,6 +224,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await checkView(page, 'versions');
     await button(page, 'Put back').click();
     await page.getByRole('dialog').getByRole('img', { name: 'cat.png' }).waitFor();
+    await page.getByRole('dialog').getByText('adds 1 entry').waitFor();
     await page.getByRole('dialog').getByRole('button', { name: 'Put back' }).click();
     await page.getByText('cat.png is back').waitFor();
     const isRestored = async () => (await served('cat.png')) === original && atob(await served('note')) === 'later\n';
