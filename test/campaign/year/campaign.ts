@@ -86,9 +86,11 @@ function untilOnly(site: Site, most: Partial<Usage>, timeoutMs: number): Promise
   return until('nothing is left over', timeoutMs, isClean, timeoutMs / 30).catch(asFinding('leftover'));
 }
 
+/** The number of each project's writes that earlier steps have judged, with the restores that they knew of. */
+const judged = new WeakMap<Site, Map<string, number>>();
+
 async function playAndCheck(site: Site, step: Step): Promise<Usage> {
   const rewinds: Rewinds = new Map();
-  const firsts = new Map(site.home.names.map((name) => [name, site.home.writesOf(name).length - 1]));
   const stopWatching = watchOverlaps(site.lab, site.machines);
   try {
     await untilCalm(site, step.from, await play(site, step, rewinds));
@@ -98,19 +100,19 @@ async function playAndCheck(site: Site, step: Step): Promise<Usage> {
     return await untilOnly(site, { runningContainers: SERVICES, mounts: VOLUMES }, RELEASE_MS);
   } finally {
     // These take precedence, since any other finding may follow from them.
-    checkSafety(site, stopWatching().overlaps, firsts, rewinds);
+    checkSafety(site, stopWatching().overlaps, rewinds);
   }
 }
 
-function checkSafety(
-  site: Site,
-  overlaps: readonly string[],
-  firsts: ReadonlyMap<string, number>,
-  rewinds: Rewinds,
-): void {
+function checkSafety(site: Site, overlaps: readonly string[], rewinds: Rewinds): void {
   if (overlaps.length > 0) throw new Finding('overlap', `${overlaps} ran twice`);
-  for (const [name, first] of firsts) {
-    const loss = findLoss(site.home.writesOf(name).slice(Math.max(0, first - 10)), rewinds.get(name) ?? []);
+  const counts = judged.get(site) ?? new Map<string, number>();
+  judged.set(site, counts);
+  for (const name of site.home.names) {
+    const writes = site.home.writesOf(name);
+    // The last judged write is the reference for the first new one.
+    const loss = findLoss(writes.slice(Math.max(0, (counts.get(name) ?? 0) - 1)), rewinds.get(name) ?? []);
+    counts.set(name, writes.length);
     if (loss !== undefined) throw new Finding('lost', `${name}: ${loss}`);
   }
 }
