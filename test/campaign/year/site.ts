@@ -89,7 +89,11 @@ export class Site {
     await home.createUnderDocker();
     await home.startUnderDocker();
     await this.must(1, ['adopt', '--all', '--yes']);
-    for (const name of home.names) await this.must(1, ['adopt', name, '--remove-originals', '--yes']);
+    for (const name of home.names) {
+      // The originals are only removed once there is a backup.
+      await this.must(1, ['backup', 'now', '--stack', name]);
+      await this.must(1, ['adopt', name, '--remove-originals', '--yes']);
+    }
     await this.must(1, [
       'offsite',
       'add',
