@@ -15,6 +15,13 @@ export function entryBytes(entry: LogEntry): number {
   return ENTRY_OVERHEAD_BYTES + 64 * (payload.membership.voters.length + (payload.membership.outgoing?.length ?? 0));
 }
 
+/** A view would keep its whole buffer alive for as long as the log has the entry, and Node's pool has 64 KiB in each. */
+function withOwnBytes(entry: LogEntry): LogEntry {
+  const { payload } = entry;
+  if (payload.kind !== 'command' || payload.bytes.length === payload.bytes.buffer.byteLength) return entry;
+  return { ...entry, payload: { ...payload, bytes: new Uint8Array(payload.bytes) } };
+}
+
 export class RaftLog {
   /** Index and term of the last entry that the snapshot covers. */
   base: number;
@@ -25,7 +32,7 @@ export class RaftLog {
   constructor(base: number, baseTerm: number, entries: readonly LogEntry[]) {
     this.base = base;
     this.baseTerm = baseTerm;
-    this.#items = [...entries];
+    this.#items = entries.map(withOwnBytes);
   }
 
   get last(): number {
@@ -47,7 +54,7 @@ export class RaftLog {
 
   /** Entries must follow `last` without a gap: the caller has checked. */
   append(entries: readonly LogEntry[]): void {
-    for (const entry of entries) this.#items.push(entry);
+    for (const entry of entries) this.#items.push(withOwnBytes(entry));
   }
 
   truncate(from: number): void {
