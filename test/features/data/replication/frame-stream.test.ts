@@ -1,11 +1,11 @@
 import { once } from 'node:events';
-import { PassThrough } from 'node:stream';
+import { Duplex, PassThrough } from 'node:stream';
 import fc from 'fast-check';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { FrameStream } from '#features/data/replication/server/frame-stream.ts';
 import { frame } from '#model/framing.ts';
 
-const sizes = fc.oneof(fc.nat(40), fc.nat(200_000));
+const sizes = fc.oneof(fc.nat(40), fc.nat(400_000));
 
 test('frames arrive whole and in order however they are split, and stay valid while the reader pauses', async () => {
   const frames = fc.array(fc.tuple(sizes, fc.boolean(), fc.boolean()), { minLength: 1, maxLength: 12 });
@@ -62,4 +62,23 @@ test('a buffer that has grown is given up, and keeps a paused frame and a partia
   socket.emit('data', small.subarray(6));
   expect(String(received[1])).toBe('small');
   expect(received[1]?.buffer.byteLength).toBeLessThan(100_000);
+});
+
+test('a resync reaches the socket in slices, and the socket needs a drain until all is sent', async () => {
+  const writes: Buffer[] = [];
+  const socket = new Duplex({
+    read: () => {},
+    writev: (chunks, done) => {
+      writes.push(Buffer.concat(chunks.map(({ chunk }) => chunk)));
+      setImmediate(done);
+    },
+  });
+  const sender = new FrameStream(socket, () => true);
+  const frames = Array.from({ length: 8 }, (_, i) => Buffer.alloc(1024 ** 2, `piece ${i}`));
+  const all = Buffer.concat(frames);
+  for (const one of frames) sender.send(one);
+  await new Promise<void>((resolve) => socket.on('drain', () => socket.writableNeedDrain || resolve()));
+  expect(Buffer.concat(writes).equals(all)).toBe(true);
+  expect(Math.max(...writes.map(({ length }) => length))).toBe(256 * 1024);
+  expect(frames.map(({ length }) => length)).toEqual(frames.map(() => 0));
 });

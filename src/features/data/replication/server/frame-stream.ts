@@ -11,6 +11,8 @@ const HOLD_MS = 20;
 const HOLD_BYTES = 64 * 1024;
 /** A buffer that has grown is given up after this time, or every connection that once had a resync would keep up to 2 MiB. */
 const SHRINK_MS = 10_000;
+/** A TLS socket keeps buffers as large as its largest writes until it closes, which after a resync would be 8 MiB for each volume. */
+const SLICE_BYTES = 256 * 1024;
 
 export class FrameStream {
   readonly #socket: Duplex;
@@ -22,6 +24,7 @@ export class FrameStream {
   #isPaused = false;
   #held: Buffer[] = [];
   #heldBytes = 0;
+  readonly #unsent: Buffer[] = [];
   #timer: NodeJS.Timeout | undefined;
   #shrinking: NodeJS.Timeout | undefined;
 
@@ -32,6 +35,7 @@ export class FrameStream {
   constructor(socket: Duplex, onFrame: (body: Buffer) => boolean) {
     this.#socket = socket;
     this.#onFrame = onFrame;
+    socket.on('drain', () => this.#pump());
     socket.on('data', (chunk: Buffer) => {
       this.#append(chunk);
       // TLS delivers each 16 KiB in a buffer of its own, which would cost a full garbage collection for every 64 MiB.
@@ -115,7 +119,20 @@ export class FrameStream {
 
   #write(bytes: Buffer): void {
     if (this.#socket.destroyed) return;
-    if (bytes.length < HOLD_BYTES) this.#socket.write(bytes);
-    else this.#socket.write(bytes, (error) => error || free(bytes));
+    this.#unsent.push(bytes);
+    this.#pump();
+  }
+
+  /** While anything is unsent, the socket needs a drain, so its owner can go by that. */
+  #pump(): void {
+    const socket = this.#socket;
+    for (let [bytes] = this.#unsent; bytes && !socket.writableNeedDrain && !socket.destroyed; [bytes] = this.#unsent) {
+      const slice = bytes.subarray(0, SLICE_BYTES);
+      const isLast = slice.length === bytes.length;
+      if (isLast) this.#unsent.shift();
+      else this.#unsent[0] = bytes.subarray(SLICE_BYTES);
+      if (isLast && slice.buffer.byteLength >= HOLD_BYTES) socket.write(slice, (error) => error || free(slice));
+      else socket.write(slice);
+    }
   }
 }

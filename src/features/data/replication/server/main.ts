@@ -32,8 +32,8 @@ const ABANDONED_MS = 30_000;
 const DEADLOCK_MS = 5000;
 /** With nothing to serve, it exits after this time. */
 const IDLE_MS = 60_000;
-/** Memory is released in the first quiet tick after this much CPU time. */
-const RELEASE = { afterMs: 500, quietMs: 20 };
+/** Memory is released in the first quiet tick after this much CPU time, and again once the connections have shrunk their buffers. */
+const RELEASE = { afterMs: 500, quietMs: 20, againMs: 15_000 };
 const WRITEBACK = new URL(
   import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js',
   import.meta.url,
@@ -53,6 +53,7 @@ let reported = '';
 let writeback: ChildProcess | undefined;
 let flushed = '';
 const cpuMs = { atTick: 0, atRelease: 0 };
+let releaseAgainAt = Number.POSITIVE_INFINITY;
 
 async function endProcess(name: ProcessName | undefined): Promise<void> {
   if (name === undefined || !killNamed(name)) return;
@@ -118,21 +119,23 @@ function updateWriteback(): void {
 }
 
 /** Bulk writes leave about 50 MB of buffers that are garbage, or free in the C heap. */
-function releaseMemory(): void {
+function releaseMemory(now: number): void {
   const { user, system } = process.cpuUsage();
   const usedMs = (user + system) / 1000;
-  if (usedMs - cpuMs.atTick < RELEASE.quietMs && usedMs - cpuMs.atRelease > RELEASE.afterMs) {
+  const hasWorked = usedMs - cpuMs.atRelease > RELEASE.afterMs;
+  if (usedMs - cpuMs.atTick < RELEASE.quietMs && (hasWorked || now > releaseAgainAt)) {
     globalThis.gc?.();
     // Buffers are freed on another thread.
     setTimeout(trimHeap, TICK_MS / 4);
     cpuMs.atRelease = usedMs;
+    releaseAgainAt = hasWorked ? now + RELEASE.againMs : Number.POSITIVE_INFINITY;
   }
   cpuMs.atTick = usedMs;
 }
 
 function tick(): void {
   const now = performance.now();
-  releaseMemory();
+  releaseMemory(now);
   for (const volume of server.mounts()) {
     void volume.maintain();
     if (volume.stalledMs() > ABANDONED_MS && now - heardAt > ABANDONED_MS) void volume.abort();
