@@ -63,8 +63,11 @@ export interface DataTrees {
   /** The snapshot's files in path order. */
   list(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeFile[]>;
   read(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
-  /** Keeps the restore threads up for a minute, as starting them takes longer than a small restore. Cheap to repeat. */
-  prewarm(): Promise<void>;
+  /**
+   * Keeps one thread up for a minute, as starting it takes longer than a small restore. Cheap to repeat. With the size of a restore
+   * that is about to begin, it also starts the further threads for that.
+   */
+  prewarm(sizeBytes?: number): Promise<void>;
   parts(root: ChunkId, signal: AbortSignal): Promise<readonly string[]>;
   /**
    * Yields a file or a whole directory in tree order: each entry, then its content in pieces that add up to `sizeBytes`. `path`

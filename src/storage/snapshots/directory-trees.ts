@@ -19,7 +19,7 @@ import { type RestoreJob, restoreCost } from './restore.ts';
 import { Pause } from './pause.ts';
 import { type ChunkOutlet, withOutlet } from './posted-chunks.ts';
 import { type ChunkInlet, withInlet } from './remote-content.ts';
-import { IDLE_MS, newThread, type Thread, Threads } from './threads.ts';
+import { Pool, SharedThread, type Thread, Threads } from './threads.ts';
 import type { Share } from './tree-worker.ts';
 
 export interface DirectoryTreesOptions {
@@ -34,7 +34,7 @@ export interface DirectoryTreesOptions {
   readonly layerBytes?: number;
 }
 
-/** Each costs 10 MB, and starting one takes as long as restoring 50 MB. */
+/** Starting one takes as long as restoring 50 MB. */
 const PREWARMED_THREADS = 2;
 /** The refresh of one large standby and one small, the comparison of a test restore, and the updates that failovers wait for. */
 const STANDBY_THREADS = 6;
@@ -47,22 +47,23 @@ const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
 const MIXED = { files: 2048, bytes: 128 * 1024 * 1024 } as const;
 
 export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: DirectoryTreesOptions): DataTrees {
-  const captures = new Threads(chunks, limits.captures);
+  const workers = new Threads(chunks);
+  const captures = new Pool(workers, limits.captures);
   /** For captures that wait for an upload. Further ones queue. */
-  const uploads = new Threads(chunks, 2);
-  const restores = new Threads(chunks, restorers);
+  const uploads = new Pool(workers, 2);
+  const restores = new Pool(workers, restorers);
   /** For the one restore that runs during its download, and so blocks on the network. */
-  const downloadRestores = new Threads(chunks, restorers);
+  const downloadRestores = new Pool(workers, restorers);
   /** For the large files of a check, while `restores` has the small ones. */
-  const largeChecks = new Threads(chunks, restorers);
+  const largeChecks = new Pool(workers, restorers);
   /** For standbys, which must neither delay a backup or a restore, nor wait for one when a failover needs them. */
-  const standbys = new Threads(chunks, STANDBY_THREADS);
+  const standbys = new Pool(workers, STANDBY_THREADS);
   /** For updates of a task's own data, which can take hours and must not delay a failover. */
-  const longUpdates = new Threads(chunks, LONG_UPDATE_THREADS);
+  const longUpdates = new Pool(workers, LONG_UPDATE_THREADS);
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
-  const comparisons = new Threads(chunks, 2);
+  const comparisons = new Pool(workers, 2);
   /** For listing and reading at the consumer's pace, which must not hold up the other pools. */
-  const reader = newThread(chunks, IDLE_MS);
+  const reader = new SharedThread(workers);
   let isAwaitingDownload = false;
 
   /** Hashed, because a set's name may not be a valid file name. */
@@ -138,7 +139,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
   };
 
   async function restoreOn(
-    threads: Threads,
+    threads: Pool,
     wanted: RestoreJob,
     { set, hurry = NEVER, onStart }: RestoreOptions,
     signal: AbortSignal,
@@ -150,7 +151,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, downloadFlag }, NEVER)),
     );
     const job = { ...wanted, former: reuses ? wanted.former : undefined };
-    const fill = (pool: Threads, rest: RestoreJob, shares: number, until: AbortSignal) =>
+    const fill = (pool: Pool, rest: RestoreJob, shares: number, until: AbortSignal) =>
       inShares(pool, shares, until, (thread, share) =>
         thread.call('fill', { job: rest, ...share, downloadFlag }, NEVER),
       );
@@ -179,7 +180,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
     const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
     const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);
     const shares = background ? 1 : Math.min(worthwhile, restorers);
-    const inspect = (pool: Threads, part: IntegrityJob) =>
+    const inspect = (pool: Pool, part: IntegrityJob) =>
       inShares(pool, shares, signal, (thread, share) => thread.call('inspect', { job: part, ...share }, NEVER));
     const isMixed = !background && files >= MIXED.files && sizeBytes >= MIXED.bytes;
     const running = isMixed
@@ -226,8 +227,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       reader.call('markUnchanged', { root, parts, sinceMs, cachePath: cachePathOf(set) }, signal),
     updateChunks: (from, root, signal) => reader.stream('updateChunks', { from, root }, signal),
     indexChunksOf: (root, signal) => reader.stream('indexChunksOf', root, signal),
-    prewarm: async () => {
-      const all = Array.from({ length: Math.min(restorers, PREWARMED_THREADS) }, () =>
+    prewarm: async (sizeBytes = 0) => {
+      const all = Array.from({ length: sizeBytes < SMALL.bytes ? 0 : Math.min(restorers, PREWARMED_THREADS) }, () =>
         restores.run(NEVER, (thread) => thread.call('ready', undefined, NEVER)),
       );
       await Promise.all([reader.call('ready', undefined, NEVER), ...all]);
@@ -254,13 +255,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
         );
       return fetch ? withInlet(fetch, compare) : compare();
     },
-    close: async () => {
-      await Promise.all(
-        [captures, uploads, restores, downloadRestores, largeChecks, standbys, longUpdates, comparisons, reader].map(
-          (one) => one.close(),
-        ),
-      );
-    },
+    close: () => workers.close(),
   };
 }
 
@@ -283,7 +278,7 @@ async function flagged<T>(signal: AbortSignal, work: (flag: Flag) => Promise<T>)
 
 /** Runs each share on a thread. The first failure stops the others, and is thrown once all have ended. */
 function inShares<T>(
-  threads: Threads,
+  threads: Pool,
   shares: number,
   signal: AbortSignal,
   work: (thread: Thread, share: Pick<Share, 'share' | 'shares' | 'flag'>) => Promise<T>,

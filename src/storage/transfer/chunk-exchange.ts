@@ -340,7 +340,7 @@ export function createChunkExchange(deps: {
     return { bytes, isComplete };
   }
 
-  /** A machine that receives data is the first choice for the replica if the sender dies, so its restore threads are started. */
+  /** A machine that receives data is the first choice for the replica if the sender dies, so a thread for the restore is started. */
   function prewarm(): void {
     trees.prewarm().catch(() => {}); // A restore that needs the threads reports the failure.
   }

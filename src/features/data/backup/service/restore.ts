@@ -95,7 +95,7 @@ async function prepareData(
     if (isResumed) return 'resumed';
     return stamp.settled && stamp.root === base?.root ? 'backup' : 'local';
   }
-  if (base !== undefined) ctx.trees.prewarm().catch(() => {}); // A failure is reported when the workers are needed.
+  if (base !== undefined) ctx.trees.prewarm(base.sizeBytes).catch(() => {}); // A failure is reported when the workers are needed.
   const former = await clearForRestore(ctx, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
