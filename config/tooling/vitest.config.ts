@@ -179,7 +179,12 @@ const project = (name: string, groupOrder: number, options: Options): TestProjec
     expect: { poll: { timeout: 50_000 } },
     // typebox is hundreds of small modules; bundled, each test file starts about half a second sooner.
     deps: {
-      optimizer: { ssr: { enabled: true, include: ['typebox', 'typebox/compile', 'typebox/format', 'typebox/value'] } },
+      optimizer: {
+        ssr: {
+          enabled: true,
+          include: ['typebox', 'typebox/compile', 'typebox/format', 'typebox/schema', 'typebox/value'],
+        },
+      },
     },
     ...options,
     exclude: [...(options.exclude ?? []), ...(isSoak ? [] : E2E_IN_SOAK)],

@@ -1,5 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
-import { Compile } from 'typebox/compile';
+import { Build } from 'typebox/schema';
+import { Errors } from 'typebox/value';
 import { CLOSED, Closed } from './closed.ts';
 import type { Brand, ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
@@ -116,14 +117,13 @@ const EXPLAINED_BYTES = 16 * 1024;
 
 /** Compiled on first use: what a peer never receives costs it nothing. `sizeBytes`: of the value as it came. */
 export function checker<S extends TSchema>(schema: S): (value: unknown, sizeBytes?: number) => Checked<Static<S>> {
-  let compiled:
-    | { Check(value: unknown): boolean; Errors(value: unknown): { instancePath: string; message: string }[] }
-    | undefined;
+  let compiled: { Check(value: unknown): boolean } | undefined;
   return (value, sizeBytes = 0) => {
-    compiled ??= Compile(schema);
+    // `Compile` would also keep the fragments of the generated code, 3 MiB for a peer's schemas.
+    compiled ??= Build(schema).Evaluate();
     if (compiled.Check(value)) return { ok: true, value: value as Static<S> };
     if (sizeBytes > EXPLAINED_BYTES) return { ok: false, error: 'does not fit its schema' };
-    const first = compiled.Errors(value)[0];
+    const first = Errors(schema, value)[0];
     return {
       ok: false,
       error: first === undefined ? 'does not fit its schema' : `${first.instancePath || 'message'} ${first.message}`,
