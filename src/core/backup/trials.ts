@@ -1,5 +1,6 @@
 import { type DataSetRecord, newestBackup } from '#model/backups.ts';
 import type { NodeId, WallMs } from '#model/ids.ts';
+import { CLOCK_TOLERANCE_MS } from '#model/machine-faults.ts';
 import type { ClusterState } from '../state/types.ts';
 import { isRepresentative, MEASURABLE_BYTES, runsOn } from './recovery-estimate.ts';
 
@@ -32,7 +33,8 @@ export function nextTrial(
 }
 
 function isDue({ verified, backups }: DataSetRecord, now: WallMs): boolean {
-  if (verified === undefined) return true;
+  // A date in the future came from a wrong clock, and would postpone every trial until then.
+  if (verified === undefined || verified.at > now + CLOCK_TOLERANCE_MS) return true;
   if (verified.error !== '') return now - verified.at > AFTER_FAILURE_MS;
   // The recovery estimate needs a trial of about the present size.
   const sizeBytes = backups.at(-1)?.sizeBytes ?? 0;

@@ -122,6 +122,12 @@ describe('trial restores', () => {
     s.run(commit('t1', 0, taken('more', 3, 3, { holders, sizeBytes: GIB })));
     expect(next(s, 'n2')).toBe('t1.0');
   });
+  it('come again at once if the last is dated in the future', () => {
+    const s = kept();
+    s.run(verify('t1', { at: (START + 1000) as WallMs }));
+    s.run(verify('t2', { at: (START + 400 * DAY) as WallMs }));
+    expect(next(s, 'n2')).toBe('t2.0');
+  });
   it('come again a day after, when there is something new; sooner after a failure', () => {
     const s = kept();
     s.run(verify('t1', {}));

@@ -67,7 +67,7 @@ export class ImagePulls {
     if (
       maxAgeMs !== undefined &&
       before.length > 0 &&
-      clock.wall() - (pullTimes.get(peer.state(), key) ?? 0) < maxAgeMs
+      Math.abs(clock.wall() - (pullTimes.get(peer.state(), key) ?? 0)) < maxAgeMs
     )
       return { words: `${image} is present, so it was not pulled`, warnings: [] };
     const pins = [...peer.state().tasks.values()].flatMap(({ spec }) =>
