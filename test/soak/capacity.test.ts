@@ -42,7 +42,7 @@ describe.skipIf(lacks('soak', ...HOME_NEEDS, 'program:docker-compose'))(
       await home.prepare();
       await cluster.fleet.form({ peers, joining: 3 - peers, witnesses: 0, runtime: 'docker', seed: '' });
       for (const [i, name] of home.names.entries()) {
-        const command = ['sh', '-c', `exec home-service ${name} 0 $$(cat /data/mib || echo ${mib}) 0`];
+        const command = ['sh', '-c', `exec home-service ${name} 0 $$(cat /data/mib || echo ${mib}) 0 0000000000`];
         const app = {
           image: 'home-service:1',
           restart: 'unless-stopped',
