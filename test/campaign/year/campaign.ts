@@ -127,6 +127,8 @@ export async function runYear(options: YearOptions): Promise<YearReport> {
     return { seed, machines, steps, acknowledged };
   };
   let current = 'the start';
+  const interrupted = (): void => void site.down().finally(() => process.exit(130));
+  process.once('SIGINT', interrupted).once('SIGTERM', interrupted);
   try {
     await site.up();
     await untilCalm(site, 1);
@@ -153,6 +155,7 @@ export async function runYear(options: YearOptions): Promise<YearReport> {
       throw new Error(`at ${current}: ${(error as Error).message}; see ${evidence}`, { cause: error });
     return { ...report(), finding: { kind: error.kind, step: current, message: error.message, evidence } };
   } finally {
+    process.off('SIGINT', interrupted).off('SIGTERM', interrupted);
     if (!options.keep) await site.down();
   }
 }
