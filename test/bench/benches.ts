@@ -26,6 +26,7 @@ import { benchPostgres, POSTGRES_PARTS } from './postgres.ts';
 import { benchRedis } from './redis.ts';
 import { benchReplication, REPLICATION_PARTS } from './replication.ts';
 import { benchJobFiles, JOB_FILES_PARTS } from './job-files.ts';
+import { benchManyMachines } from './many-machines.ts';
 import { benchScale, SCALE_PARTS } from './scale.ts';
 import { benchRestore } from './restore.ts';
 import type { BenchReport } from './report.ts';
@@ -229,6 +230,10 @@ export const BENCHES: ReadonlyMap<
       trials: 1,
       parts: SCALE_PARTS,
     },
+  ],
+  [
+    'many-machines',
+    { about: '20 real peers with tasks lose a tenth (against 5 peers)', run: benchManyMachines, trials: 1 },
   ],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   [
