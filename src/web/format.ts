@@ -28,4 +28,4 @@ export const matches = (search: string, ...fields: (string | undefined)[]): bool
 const WITHOUT_SUBJECT = /^(user|api-token|webhook|allow|invitation)\.|^(peer\.removed|task\.refused)$/;
 
 export const describeEvent = ({ type, subject, message }: Record<'type' | 'subject' | 'message', string>): string =>
-  WITHOUT_SUBJECT.test(type) ? `${subject}: ${message}` : message;
+  WITHOUT_SUBJECT.test(type) ? `${subject}${type === 'user.added' ? ' was added' : ''}: ${message}` : message;

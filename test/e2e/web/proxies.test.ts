@@ -66,7 +66,7 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a re
     await page.getByLabel('User name').fill('owner');
     await page.getByLabel('Password').fill(PASSWORD);
     await button('Sign in').click();
-    await see('owner: user has the role admin');
+    await see('owner was added: user has the role admin');
     expect(await page.getByText('reverse proxy').count()).toBe(0);
     await page.getByRole('link', { name: 'Users and devices' }).click();
     await see('This device');
