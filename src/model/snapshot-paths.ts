@@ -8,6 +8,11 @@ export const Text = (description: string) => Type.String({ maxLength: 16_384, de
 export const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
 export const SnapshotId = Text("a backup's or branch's id, or TARGET@TIME for an off-site snapshot");
 
+export const SortKey = Type.Enum(['name', 'size', 'modified', 'deleted'], {
+  description: 'list folders first, then by this. Names are in natural order, and deleted puts the latest first',
+});
+export type SortKey = Static<typeof SortKey>;
+
 export const SnapshotView = Type.Object({
   id: SnapshotId,
   kind: Type.Enum(['backup', 'branch', 'offsite']),

@@ -5,9 +5,13 @@ import type { TreeEntry } from '#ports/data-trees.ts';
 import { PAGE_ROWS, type SnapshotView, type Version } from '#model/snapshot-paths.ts';
 import { differences, isSameVersion, lookUp } from './queries.ts';
 import type { SnapshotReader } from './snapshot-reader.ts';
+import { type Paging, sortedPage } from './sorted-page.ts';
 
 // Searches all snapshots of a data set, the present first. A version names the oldest backup that has it, because the latest few
 // can expire within a minute.
+
+/** A sorted listing remembers the path of each deleted entry, which takes about 15 MB for this many. */
+const MAX_SORTED = 100_000;
 
 export interface OpenSnapshot {
   readonly view: SnapshotView;
@@ -16,6 +20,7 @@ export interface OpenSnapshot {
 
 export interface Versions {
   readonly items: Version[];
+  readonly next?: string;
   readonly warnings: string[];
 }
 
@@ -49,28 +54,36 @@ export async function versions(snapshots: readonly OpenSnapshot[], path: string)
 /**
  * The last version of each entry below a path that the present data lacks, latest first. A folder stands for the entries that
  * went with it. Each snapshot is compared with the one before it in the list, so the cost follows the changes.
+ * With `paging.sort`, it returns one page in that order.
  */
-export async function deleted([present, ...others]: readonly OpenSnapshot[], path: string): Promise<Versions> {
+export async function deleted(
+  [present, ...others]: readonly OpenSnapshot[],
+  path: string,
+  paging: Paging = {},
+): Promise<Versions> {
   if (present === undefined) return { items: [], warnings: [] };
-  const found = new Map<string, Version>();
-  const unchanged = new Map<string, Version>();
+  const [found, unchanged] = [new Set<string>(), new Set<string>()];
+  const items: Version[] = [];
+  const page = paging.sort ? sortedPage<Version>(paging) : { add: items.push.bind(items), result: () => ({ items }) };
+  const most = paging.sort ? MAX_SORTED : PAGE_ROWS.most;
   let previous = present.reader;
   await previous.root();
   const warnings = await visit(others, async ({ view, reader }) => {
     let listed = '/';
     for await (const { change, ...entry } of differences(reader, previous, path)) {
-      if (found.size >= PAGE_ROWS.most) return;
+      if (found.size >= most) return;
       if (isBelow(entry.path, listed)) continue;
       for (let at = entry.path; at !== '.'; at = posix.dirname(at)) unchanged.delete(at);
       if (change !== 'removed' || found.has(entry.path) || (await lookUp(present.reader, entry.path))) continue;
-      const version = { ...entry, backup: view.id, lastSeen: view };
-      for (const map of [found, unchanged]) map.set(entry.path, version);
+      page.add({ ...entry, backup: view.id, lastSeen: view });
+      for (const paths of [found, unchanged]) paths.add(entry.path);
       listed = entry.path;
     }
-    if (view.kind === 'backup') for (const version of unchanged.values()) version.backup = view.id;
+    if (view.kind === 'backup')
+      for (const version of page.result().items) if (unchanged.has(version.path)) version.backup = view.id;
     previous = reader;
   });
-  if (found.size >= PAGE_ROWS.most)
+  if (found.size >= most)
     warnings.push(`only the latest ${found.size} are listed; look in a subfolder, or compare two backups`);
-  return { items: [...found.values()], warnings };
+  return { ...page.result(), warnings };
 }

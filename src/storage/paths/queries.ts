@@ -128,18 +128,22 @@ export async function* contents(
   snapshot: SnapshotReader,
   path: string,
   isExact = false,
+  maxBytes = Number.POSITIVE_INFINITY,
 ): AsyncGenerator<TreeEntry | Uint8Array> {
   async function* batches(): AsyncGenerator<[Item[], Map<ChunkId, Uint8Array>], undefined> {
     let [items, needed] = [[] as Item[], new Set<ChunkId>()];
+    let left = maxBytes;
     for await (const some of itemsAt(snapshot, path, isExact))
       for (const item of some) {
+        if (left <= 0) break;
         const chunk = 'path' in item ? undefined : item.chunk;
         if (items.length === ITEMS_PER_BATCH || (chunk && needed.size === snapshot.perFetch && !needed.has(chunk))) {
           yield [items, await snapshot.fetch([...needed])];
           [items, needed] = [[], new Set()];
         }
         if (chunk) needed.add(chunk);
-        items.push(item);
+        items.push('path' in item || item.length <= left ? item : { ...item, length: left });
+        if (!('path' in item)) left -= item.length;
       }
     yield [items, await snapshot.fetch([...needed])];
   }

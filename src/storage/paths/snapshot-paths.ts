@@ -53,8 +53,8 @@ export class SnapshotPaths {
   }
 
   /** The caller aborts `signal` when it is done. */
-  contents(snapshot: SnapshotSource, path: string, signal: AbortSignal, isExact = false) {
-    const { worker, call, end } = this.#begin([snapshot], { path, isExact }, signal);
+  contents(snapshot: SnapshotSource, path: string, signal: AbortSignal, isExact = false, maxBytes?: number) {
+    const { worker, call, end } = this.#begin([snapshot], { path, isExact, maxBytes }, signal);
     const items = worker.stream('contents', call, signal, [call.port]);
     signal.addEventListener('abort', () => void items.return().finally(end));
     return items;

@@ -4,6 +4,7 @@ import { unpackError } from '#adapters/worker/messages.ts';
 import { Moved, serve } from '#adapters/worker/serve.ts';
 import type { ChunkId } from '#model/backups.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
+import type { TreeEntry } from '#ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { PAGE_ROWS, type SnapshotView } from '#model/snapshot-paths.ts';
 import { findMissing, type LivePart, moveIn } from './add-missing.ts';
@@ -12,6 +13,7 @@ import { extract, graft, type Scope } from './graft.ts';
 import { deleted, type OpenSnapshot, versions } from './history.ts';
 import { contents, differences, entries, lookUp } from './queries.ts';
 import { SnapshotReader } from './snapshot-reader.ts';
+import { type Paging, sortedPage } from './sorted-page.ts';
 
 // The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks, one batch at a time.
 
@@ -24,10 +26,8 @@ export interface SnapshotRef {
   readonly dataKeys?: readonly Uint8Array[] | undefined;
 }
 
-export interface Query extends Pick<Scope, 'exact'> {
+export interface Query extends Pick<Scope, 'exact'>, Paging {
   readonly path: string;
-  readonly after?: string | undefined;
-  readonly limit?: number | undefined;
   readonly search?: string | undefined;
   readonly deletes?: boolean | undefined;
   readonly live?: LivePart;
@@ -35,6 +35,8 @@ export interface Query extends Pick<Scope, 'exact'> {
   readonly to?: string | undefined;
   /** For `contents`: keeps hard links, holes and extended attributes. */
   readonly isExact?: boolean | undefined;
+  /** For `contents`: the content ends after this many bytes. */
+  readonly maxBytes?: number | undefined;
 }
 
 export type Call = Query & { readonly snapshots: readonly SnapshotRef[]; readonly port: MessagePort };
@@ -77,12 +79,17 @@ function writing<T>(work: (store: ChunkFiles) => Promise<T>): Promise<T> {
 const methods = {
   parts: reading(async (_call, one) => (await one.root()).parts.map(({ name }) => name)),
   lookUp: reading(({ path }, one) => lookUp(one, path)),
-  entries: reading(({ path, after, search, limit }, one) => pageOf(entries(one, path, after, search), limit)),
+  entries: reading(async ({ path, search, ...paging }, one) => {
+    if (!paging.sort) return await pageOf(entries(one, path, paging.after, search), paging.limit);
+    const page = sortedPage<TreeEntry>(paging);
+    for await (const entry of entries(one, path, path, search)) page.add(entry);
+    return page.result();
+  }),
   differences: reading(({ path, after, limit }, older, newer) => pageOf(differences(older, newer, path, after), limit)),
   versions: (call: Call, signal: AbortSignal) => versions(open(call, signal), call.path),
-  deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path),
-  contents: reading(async function* ({ path, isExact }, one) {
-    for await (const item of contents(one, path, isExact)) {
+  deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path, call),
+  contents: reading(async function* ({ path, isExact, maxBytes }, one) {
+    for await (const item of contents(one, path, isExact, maxBytes)) {
       // A piece is copied, because others share its buffer.
       const own = item instanceof Uint8Array ? new Uint8Array(item) : item;
       yield new Moved(own, own instanceof Uint8Array ? [own] : []);

@@ -120,6 +120,31 @@ it("downloads and restores a large file of another cluster's snapshot", async ()
   ).toEqual([true, true]);
 });
 
+it('fetches only the chunks of the start of a file', async () => {
+  const photo = bytesOf(8 << 20, 2);
+  const source = await snapshot(treeOf({ photo }));
+  await lookUp(source, 'work/photo');
+  fetched = 0;
+  const [, ...pieces] = await all(contents(source, 'work/photo', false, 1000));
+  expect([Buffer.concat(pieces as Uint8Array[]).equals(photo.subarray(0, 1000)), fetched]).toEqual([true, 1]);
+});
+
+it('pages through deleted entries, and lists only the last version of one that was deleted twice', async () => {
+  const states = [{}, { a10: '1' }, { a9: '22' }, { a9: '22', a10: '4444', b: '333' }];
+  const open = [];
+  for (const [i, files] of states.entries())
+    open.push({
+      reader: await snapshot(treeOf(files)),
+      view: { id: `${i}`, kind: 'backup', at: -i, newest: i === 0 } as const,
+    });
+  const first = await deleted(open, 'work', { sort: 'size', limit: 2 });
+  const second = await deleted(open, 'work', { sort: 'size', limit: 2, after: first.next });
+  expect([first, second].map(({ items }) => items.map(({ path, backup }) => `${path} ${backup}`))).toEqual([
+    ['work/a10 1', 'work/a9 3'],
+    ['work/b 3'],
+  ]);
+});
+
 it('reads a few leaves of a large folder for a page, a listing above it or a comparison', async () => {
   const names = Array.from({ length: 8000 }, (_, i) => `big/${String(i).padStart(200, '0')}`);
   const top = treeOf({ ...Object.fromEntries(names.map((name) => [name, ''])), 'big!': '', 'z/Ünï': '' });
