@@ -121,6 +121,7 @@ it('enforces the role of every route in the OpenAPI document', async () => {
     'POST /v1/chains/{chain}/stream',
     'POST /v1/code',
     'POST /v1/code/{id}/cancel',
+    'POST /v1/download-links',
   ]);
   expect(only('admin')).toEqual(
     expect.arrayContaining([

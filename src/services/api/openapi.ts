@@ -47,6 +47,7 @@ export const TAGS = {
     'session',
     'sign-in-links',
     'sign-in-codes',
+    'download-links',
     'users',
     'devices',
     'endpoints',

@@ -11,6 +11,12 @@ export const TAR_TYPE = 'application/x-tar';
 export const NDJSON_TYPE = 'application/x-ndjson';
 /** The frames of services/remote/stream-frames.ts. */
 export const FRAMES_TYPE = 'application/x-task-org-frames';
+/** A user's file must never run as a page of this origin. */
+export const AS_DOWNLOAD = {
+  'content-type': 'application/octet-stream',
+  'content-disposition': 'attachment',
+  'content-security-policy': "sandbox; default-src 'none'",
+};
 /** How long a response stays open after its last frame, for a client that has not ended its input. */
 const INPUT_WAIT_MS = 5000;
 

@@ -6,7 +6,7 @@ import { Badge, Card, Empty, Facts, Heading, Link, Loaded, Notice, PrimaryLink }
 import { Pager, Table } from '../components/table.tsx';
 import { ago, bytes, dateTime, duration, NONE } from '../format.ts';
 import { call, request, v1 } from '../state/api.ts';
-import { saveFile } from '../state/download.ts';
+import { download } from '../state/download.ts';
 import { useQuery } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
 import { can } from '../state/session.ts';
@@ -102,12 +102,6 @@ async function loadPreview(path: string, signal: AbortSignal): Promise<string> {
   return text.length > PREVIEW_CHARACTERS
     ? `${text.slice(0, PREVIEW_CHARACTERS)}\n… download the file for the rest`
     : text;
-}
-
-async function download(path: string): Promise<void> {
-  const response = await request('GET', path);
-  const name = /filename="(.+)"/.exec(response.headers.get('content-disposition') ?? '')?.[1] ?? 'download';
-  saveFile([await response.blob()], name);
 }
 
 function Download({ url, label }: { url: string; label: string }) {

@@ -26,7 +26,7 @@ export function JobFiles({ name, isArray }: { name: string; isArray: boolean }) 
             <Search label="Search files" value={search} onChange={setSearch} />
             <Action
               label="Download all"
-              done={`Saved ${archive}`}
+              done={`Downloading ${archive}`}
               run={() => download(`${path}/archive?partial=${incompleteJobs > 0}`, archive)}
             />
           </>
@@ -54,7 +54,7 @@ export function JobFiles({ name, isArray }: { name: string; isArray: boolean }) 
                 ...(can('operator') && {
                   Actions: (one: JobFile) =>
                     one.kind === 'file' && (
-                      <Action label="Download" done={`Saved ${one.path}`} run={() => save(one.path)} />
+                      <Action label="Download" done={`Downloading ${one.path}`} run={() => save(one.path)} />
                     ),
                 }),
               }}

@@ -30,7 +30,7 @@ function Actions({ volume }: { volume: VolumeView }) {
           </a>
           <Action
             label="Download"
-            done={`Saved the current backup of ${name}`}
+            done={`Downloading the current backup of ${name}`}
             run={() => download(`${path}/files`, `${id}.tar`)}
           />
           <Action label="Verify" done={`The current backup of ${name} restores correctly`} run={() => verify(path)} />

@@ -2,10 +2,12 @@ import type { IncomingMessage, RequestListener } from 'node:http';
 import type { FastifyContextConfig, FastifyInstance, FastifyRequest } from 'fastify';
 import { TaskOrgError } from '#model/errors.ts';
 import { PEER_HEADER, SCHEDULED_HEADER } from '#model/wire.ts';
+import { AS_DOWNLOAD } from '#services/api/streaming.ts';
 import type { AuditLog } from './audit.ts';
 import { clientAddress, proxyConnections } from './client-address.ts';
 import { type Credentials, type Principal, unauthorized } from './credentials.ts';
-import { includesRole, LOCAL_USER, type Role, PAGE_PORT } from './model.ts';
+import { type DownloadLinks, splitLink } from './download-links.ts';
+import { includesRole, LOCAL_USER, type Role, PAGE_PORT, type TokenRecord } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 import { withoutEnvValues } from './redact.ts';
 import type { Scope } from './scope.ts';
@@ -82,6 +84,7 @@ function refuseRepeated({ headers, socket }: FastifyRequest, ownName: string): v
 interface GuardDependencies {
   readonly ownName: () => string;
   readonly credentials: Credentials;
+  readonly links: DownloadLinks;
   readonly audit: AuditLog;
   readonly isOwnHost: (name: string) => boolean;
   readonly scopeOf: (stacks: readonly string[]) => Scope;
@@ -90,10 +93,25 @@ interface GuardDependencies {
 /** Adds access control to every route of `app`. Returns the only handler that a TCP server may use. */
 export function installGuard(
   app: FastifyInstance,
-  { credentials, audit, isOwnHost, scopeOf, ownName }: GuardDependencies,
+  { credentials, links, audit, isOwnHost, scopeOf, ownName }: GuardDependencies,
 ): RequestListener {
   const countViewerChange = createAttemptLimit(() => performance.now());
   const countFailure = createAttemptLimit(() => performance.now());
+  const linkCodes = new WeakMap<IncomingMessage, string>();
+
+  async function authenticate(request: FastifyRequest): Promise<TokenRecord> {
+    const code = linkCodes.get(request.raw);
+    if (code !== undefined) {
+      const issuer = request.method === 'GET' && links.find(request.url, code);
+      if (issuer) return issuer;
+      countFailure(clientAddress(request));
+      throw new TaskOrgError('unauthorized', 'the download link is wrong or has expired; start the download again');
+    }
+    const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
+    if (token === undefined) throw unauthorized('a token is required');
+    if (!credentials.find(token)) countFailure(clientAddress(request));
+    return await credentials.verify(token);
+  }
 
   app.addHook('onRoute', (route) => {
     const role = requiredRole(route.config);
@@ -112,10 +130,7 @@ export function installGuard(
     checkHostAndOrigin(request, isOwnHost);
     const needed = request.is404 ? 'viewer' : requiredRole(config);
     if (needed === 'public') return;
-    const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
-    if (token === undefined) throw unauthorized('a token is required');
-    if (!credentials.find(token)) countFailure(clientAddress(request));
-    const principal = await credentials.verify(token);
+    const principal = await authenticate(request);
     if (!includesRole(principal.role, needed))
       throw new TaskOrgError('forbidden', `this needs the role ${needed}, and ${principal.name} is ${principal.role}`, {
         hint: `ask an admin for another ${principal.userStamp ? 'role' : 'token'}`,
@@ -153,6 +168,14 @@ export function installGuard(
   return (request, response) => {
     networkRequests.set(request, null);
     response.setHeaders(SECURITY_HEADERS);
+    const link = splitLink(request.url ?? '');
+    if (link) {
+      // Neither the route nor a log sees the code.
+      request.url = link.url;
+      linkCodes.set(request, link.code);
+      for (const name of ['content-disposition', 'content-security-policy'] as const)
+        response.setHeader(name, AS_DOWNLOAD[name]);
+    }
     const timer = setTimeout(() => {
       if (!request.complete && !networkRequests.get(request)) request.destroy();
     }, ANONYMOUS_BODY_MS).unref();

@@ -13,6 +13,7 @@ export const ACCESS_LIMITS = {
   sessionMs: 12 * 3_600_000,
   links: 64,
   linkMs: 10 * 60_000,
+  downloadLinkMs: 2 * 60_000,
   attemptsPerMinute: 20,
   connections: 512,
   /** For the network, and as many for the Unix socket. */

@@ -9,6 +9,7 @@ import type { AuditLog } from './audit.ts';
 import { clientAddress, deviceOf, originOf } from './client-address.ts';
 import { auditEntries, oldestFirst, users } from './core.ts';
 import type { Credentials, Principal } from './credentials.ts';
+import type { DownloadLinks } from './download-links.ts';
 import { listEndpoints } from './endpoints.ts';
 import { principalOf } from './guard.ts';
 import type { Listeners } from './listeners.ts';
@@ -162,6 +163,22 @@ export function sessionRoutes(
     await credentials.revoke(session);
     return { changed: true };
   });
+}
+
+export function downloadLinkRoute(app: Routes, credentials: Credentials, links: DownloadLinks): void {
+  const url = Type.String({ pattern: '^/v1/[^#\\s]+$', maxLength: 16_000, description: 'a path with its query' });
+  const answer = Type.Object({ url: Type.String(), expiresAt: Type.Number() });
+  const summary = 'Create a short-lived link that gets one URL as you, without a header';
+  // A link is audited when it is followed, as its route is.
+  app.post(
+    '/download-links',
+    route('submitter', summary, answer, { body: fields({ url }), audit: false }),
+    (request) => {
+      const token = credentials.active(principalOf(request).id ?? '');
+      if (!token) throw new TaskOrgError('refused', 'a link belongs to a token; send this request with one');
+      return links.create(token, request.body.url);
+    },
+  );
 }
 
 export function infoRoutes(app: Routes, ctx: FeatureContext, listeners: Listeners): void {

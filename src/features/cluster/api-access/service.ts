@@ -5,11 +5,12 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { AuditLog } from './audit.ts';
 import { Credentials } from './credentials.ts';
+import { DownloadLinks } from './download-links.ts';
 import { METHOD_ENDPOINTS } from './endpoints.ts';
 import { installGuard } from './guard.ts';
 import { Listeners, type PublishedPage } from './listeners.ts';
 import { METHOD_REDEEM, qrCodeRoute } from './qr-codes.ts';
-import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
+import { downloadLinkRoute, infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
 import type { Scope, StackLookups } from './scope.ts';
 import { SecondFactors } from './second-factor.ts';
 import { secondFactorRoutes } from './second-factor-routes.ts';
@@ -25,6 +26,7 @@ export const loadClusterCa = () => import('./certificates.ts');
 
 export function createAccessService(ctx: FeatureContext, lookups: StackLookups, page: PublishedPage): FeatureService {
   const credentials = new Credentials(ctx);
+  const links = new DownloadLinks(ctx, credentials);
   const audit = new AuditLog(ctx);
   const listeners = new Listeners(ctx, page);
   const scopeOf = (stacks: readonly string[]): Scope => ({ stacks, state: ctx.driver.peer.state(), lookups });
@@ -34,6 +36,7 @@ export function createAccessService(ctx: FeatureContext, lookups: StackLookups, 
     rootRoutes: (app) => {
       handler = installGuard(app, {
         credentials,
+        links,
         audit,
         isOwnHost: (name) => listeners.isOwnHost(name),
         scopeOf,
@@ -48,6 +51,7 @@ export function createAccessService(ctx: FeatureContext, lookups: StackLookups, 
       sessionRoutes(app, ctx, credentials, listeners, audit, codes);
       secondFactorRoutes(app, api, credentials, codes);
       qrCodeRoute(app, api, credentials, listeners);
+      downloadLinkRoute(app, credentials, links);
       userRoutes(app, api, credentials);
       deviceRoutes(app, credentials);
       infoRoutes(app, ctx, listeners);
