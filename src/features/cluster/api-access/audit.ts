@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { setNewest } from '#model/set-newest.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { clientAddress } from './client-address.ts';
@@ -14,14 +15,19 @@ const RETRY_MS = 2000;
 const RESTORE_FILES = '/v1/volumes/:volume/restore-files';
 /** The page sends many dry runs to these, which would push the real changes out of the log. */
 const PREVIEWED = ['/v1/stacks/:name/files', '/v1/stacks/:name/updates/tasks', RESTORE_FILES];
+/** The page reads thousands of these for its thumbnails. The peer's own log still names each. */
+const PICTURE = '/v1/volumes/:volume/picture';
+const PICTURE_MINUTES = 10;
 
 /** What the request's body adds to its URL. Undefined for a preview. The body may be invalid. */
 function subjectOf({ routeOptions: { url = '' }, body }: FastifyRequest): string | undefined {
-  const { name, path, backup, dryRun, delete: deletes, wholeDatabases } = (body ?? {}) as Record<string, unknown>;
+  const { name, path, backup, also, dryRun, delete: deletes, wholeDatabases } = (body ?? {}) as Record<string, unknown>;
   if (dryRun === true && PREVIEWED.includes(url)) return undefined;
+  if (url === PICTURE) return `and further pictures for ${PICTURE_MINUTES} minutes`;
+  const count = Array.isArray(also) && also.length > 0 && `${also.length + 1} paths, the first`;
   const words =
     url === RESTORE_FILES
-      ? [path, deletes === true && '--delete', wholeDatabases === true && '--whole-database', 'from', backup]
+      ? [count, path, deletes === true && '--delete', wholeDatabases === true && '--whole-database', 'from', backup]
       : [name];
   return words.filter((word) => typeof word === 'string').join(' ');
 }
@@ -30,6 +36,8 @@ function subjectOf({ routeOptions: { url = '' }, body }: FastifyRequest): string
 export class AuditLog {
   readonly #ctx: FeatureContext;
   readonly #queue: AuditEntry[] = [];
+  /** When a reader's pictures of a volume were last recorded. */
+  readonly #pictureReads = new Map<string, number>();
   #stopped = false;
 
   constructor(ctx: FeatureContext) {
@@ -48,12 +56,19 @@ export class AuditLog {
       const subject = subjectOf(request);
       if (subject === undefined) return;
       if (this.#queue.length >= ACCESS_LIMITS.auditEntries) return log.warn(start, 'audit queue is full');
+      const status = reply.raw.headersSent ? reply.raw.statusCode : 0;
+      if (request.routeOptions.url === PICTURE) {
+        // With the status in the key, a failed read never stands for successful ones.
+        const key = JSON.stringify([user, address, request.params, status]);
+        if (Math.abs(start.at - (this.#pictureReads.get(key) ?? 0)) < PICTURE_MINUTES * 60_000) return;
+        setNewest(this.#pictureReads, key, start.at, ACCESS_LIMITS.auditEntries);
+      }
       this.#queue.push({
         ...start,
         id: randomBytes(8).toString('hex'),
         node: nodeName(driver.peer, driver.peer.self),
         subject: subject.slice(0, 128).toWellFormed(),
-        status: reply.raw.headersSent ? reply.raw.statusCode : 0,
+        status,
       });
       if (this.#queue.length === 1) void this.#flush();
     });

@@ -9,9 +9,11 @@ import {
   PAGE_ROWS,
   SnapshotId,
   SnapshotView,
+  SortKey,
   Text,
   Version,
 } from '#model/snapshot-paths.ts';
+import { MAX_SELECTED } from './text.ts';
 
 export { Difference, FileView, PAGE_ROWS, SnapshotView, Version };
 
@@ -22,20 +24,35 @@ const PAGING = {
   after: Type.Optional(Text("the previous page's next")),
   limit: Type.Optional(Type.Integer({ minimum: 1, maximum: PAGE_ROWS.most, description: 'default: 100' })),
 };
+const SORTING = { sort: Type.Optional(SortKey), descending: Flag('reverse the order that sort gives') };
 
 export const SnapshotsQuery = Closed({ offsite });
 export const HistoryQuery = Closed({ path: Path, offsite });
-export const ContentQuery = Closed({ path: Path, backup: OrNewest });
+/** It is paged only with `sort`. */
+export const DeletedQuery = Closed({ path: Path, offsite, ...SORTING, ...PAGING });
+export const ContentQuery = Closed({
+  path: Path,
+  backup: OrNewest,
+  maxBytes: Type.Optional(Type.Integer({ minimum: 1, description: 'only this much of the start of a file' })),
+});
+export type ContentQuery = Static<typeof ContentQuery>;
 export const DifferencesQuery = Closed({ path: Path, from: OrNewest, to: OrNewest, ...PAGING });
 export const EntriesQuery = Closed({
   path: Type.Optional(Path),
   backup: OrNewest,
   search: Type.Optional(Text('list the entries at any depth whose names contain this, in either case')),
+  ...SORTING,
   ...PAGING,
 });
 export const RestoreRequest = Closed({
   path: Path,
   backup: SnapshotId,
+  also: Type.Optional(
+    Type.Array(Closed({ path: Path, backup: SnapshotId }), {
+      maxItems: MAX_SELECTED - 1,
+      description: 'further paths, which share the plan and the restart',
+    }),
+  ),
   delete: Flag("also delete a folder's entries that the snapshot lacks"),
   dryRun: Flag('only list what would change'),
   restart: Type.Optional(
@@ -80,7 +97,7 @@ export const Entries = Type.Object({
 export type Entries = Static<typeof Entries>;
 export const Differences = Type.Object(pageOf(Difference));
 export type Differences = Static<typeof Differences>;
-export const Versions = Type.Object({ items: Type.Array(Version), warnings });
+export const Versions = Type.Object({ ...pageOf(Version), warnings });
 export type Versions = Static<typeof Versions>;
 
 export const RestorePlan = Type.Object({

@@ -1,11 +1,12 @@
 import { posix } from 'node:path';
 import { Readable } from 'node:stream';
+import type { FastifyReply } from 'fastify';
 import type { TSchema } from 'typebox';
 import { isBelow, noSuchPath } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { bytesOf, route, type Routes } from '#services/api/openapi.ts';
-import { continued, whileWaited } from '#services/api/streaming.ts';
+import { AS_DOWNLOAD, continued, whileWaited } from '#services/api/streaming.ts';
 import { packFiles } from '#services/archive/pack.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
@@ -15,16 +16,11 @@ import type { OffsiteReader } from '#features/data/offsite/service.ts';
 import * as Schemas from './schemas.ts';
 import { LiveRestores, METHOD_ADD_MISSING } from './service/live-restore.ts';
 import { findPlace, mountPointsOf, mountsOf } from './service/places.ts';
-import { type FilesContext, restorePath } from './service/restore.ts';
+import { type FilesContext, restorePaths } from './service/restore.ts';
 import { Snapshots } from './service/snapshots.ts';
+import { hasPictureName } from './text.ts';
 
 const BYTES = 'application/octet-stream';
-/** A user's file must never run as a page of this origin. */
-const AS_DOWNLOAD = {
-  'content-type': BYTES,
-  'content-disposition': 'attachment',
-  'content-security-policy': "sandbox; default-src 'none'",
-};
 
 /** The names of files are as private as their contents. */
 const reading = <Query extends TSchema>(summary: string, answer: object, querystring: Query, audit = false) =>
@@ -91,45 +87,52 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
     },
   );
 
-  for (const [method, summary] of [
-    ['versions', 'The versions of a file or folder in all snapshots'],
-    ['deleted', 'The entries below a path that only earlier snapshots have'],
+  for (const [method, summary, schema] of [
+    ['versions', 'The versions of a file or folder in all snapshots', Schemas.HistoryQuery],
+    ['deleted', 'The entries below a path that only earlier snapshots have', Schemas.DeletedQuery],
   ] as const)
     app.get(
       `/volumes/:volume/${method}`,
-      reading(summary, Schemas.Versions, Schemas.HistoryQuery),
+      reading(summary, Schemas.Versions, schema),
       async ({ params: { volume }, query }, reply) => {
         const signal = whileWaited(reply);
         const { slot, path } = findPath(volume, query);
         const { all, warnings } = await snapshots.all(slot, query.offsite, signal);
-        const found = await snapshots.call(method, all, { path }, signal);
-        return { items: found.items, warnings: [...warnings, ...found.warnings] };
+        const found = await snapshots.call(method, all, { ...query, path }, signal);
+        return { ...found, warnings: [...warnings, ...found.warnings] };
       },
     );
 
-  app.get(
-    '/volumes/:volume/content',
-    reading(
-      'Download a file or a folder of a snapshot',
-      bytesOf(BYTES, "a file's bytes; a tar archive of anything else"),
-      Schemas.ContentQuery,
-      true,
-    ),
-    async ({ params: { volume }, query }, reply) => {
-      const signal = whileWaited(reply);
-      const { slot, path } = findPath(volume, query);
-      const items = snapshots.contents(await snapshots.find(slot, query.backup, signal), path, signal);
-      const first = await items.next();
-      const entry = first.value;
-      if (!entry || entry instanceof Uint8Array) throw noSuchPath(query.path);
-      void reply.headers(AS_DOWNLOAD);
-      if (entry.kind === 'file')
-        return await reply.header('content-length', entry.sizeBytes).send(Readable.from(items, { objectMode: false }));
-      const mount = mountsOf(peer, views, slot, [path.split('/', 2).join('/')]).find((one) => one.path === path);
-      const top = posix.basename(posix.resolve('/', mount?.name ?? path)) || 'files';
-      return await reply.send(packFiles(continued(first, items), (name) => top + name.slice(entry.path.length)));
-    },
-  );
+  async function sendContent(volume: string, query: Schemas.ContentQuery, reply: FastifyReply, onlyPictures = false) {
+    const signal = whileWaited(reply);
+    const { slot, path } = findPath(volume, query);
+    const { backup, maxBytes } = query;
+    const items = snapshots.contents(await snapshots.find(slot, backup, signal), path, signal, false, maxBytes);
+    const first = await items.next();
+    const entry = first.value;
+    if (!entry || entry instanceof Uint8Array) throw noSuchPath(query.path);
+    if (onlyPictures && !(entry.kind === 'file' && hasPictureName(path)))
+      throw new TaskOrgError('invalid_input', `path: ${query.path} is not a picture; use the route content`);
+    if (maxBytes && entry.kind !== 'file')
+      throw new TaskOrgError('invalid_input', `maxBytes: leave it out, because ${query.path} is not a file`);
+    void reply.headers(AS_DOWNLOAD);
+    const length = Math.min(entry.sizeBytes, maxBytes ?? entry.sizeBytes);
+    if (entry.kind === 'file')
+      return await reply.header('content-length', length).send(Readable.from(items, { objectMode: false }));
+    const mount = mountsOf(peer, views, slot, [path.split('/', 2).join('/')]).find((one) => one.path === path);
+    const top = posix.basename(posix.resolve('/', mount?.name ?? path)) || 'files';
+    return await reply.send(packFiles(continued(first, items), (name) => top + name.slice(entry.path.length)));
+  }
+
+  for (const [what, summary, answer] of [
+    ['content', 'Download a file or a folder of a snapshot', "a file's bytes; a tar archive of anything else"],
+    ['picture', 'Read a picture for its thumbnail; many reads share one audit entry', "the file's bytes"],
+  ] as const)
+    app.get(
+      `/volumes/:volume/${what}`,
+      reading(summary, bytesOf(BYTES, answer), Schemas.ContentQuery, true),
+      ({ params: { volume }, query }, reply) => sendContent(volume, query, reply, what === 'picture'),
+    );
 }
 
 export function createFileService(
@@ -152,7 +155,7 @@ export function createFileService(
         '/volumes/:volume/restore-files',
         route(
           'operator',
-          'Put one file or folder of a snapshot back; by default running tasks restart',
+          'Put files or folders of snapshots back; by default running tasks restart',
           Schemas.RestorePlan,
           {
             params,
@@ -162,7 +165,7 @@ export function createFileService(
         ({ params: { volume }, body }, reply) => {
           // A confirmed restore goes on when a phone locks its screen or a command is interrupted.
           const signal = body.dryRun ? whileWaited(reply) : AbortSignal.timeout(LIMITS.dataWorkMs);
-          return blobs.paths.writing(() => restorePath(ctx, volume, body, signal));
+          return blobs.paths.writing(() => restorePaths(ctx, volume, body, signal));
         },
       );
     },

@@ -1,4 +1,4 @@
-import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { expectNoConflict } from '#services/api/operations.ts';
 import { expectRoomToAdd } from '#services/api/restore-plan.ts';
@@ -6,6 +6,7 @@ import type { SlotData } from '#services/api/views-data.ts';
 import { backUpSlot } from '#features/data/backup/service.ts';
 import type { RestorePlan, RestoreRequest } from '../schemas.ts';
 import type { Found, LiveRestores } from './live-restore.ts';
+import { firstOfEachKind, type Selected, sumOf } from './selection.ts';
 
 // Decides whether a restore can do without a restart.
 
@@ -26,28 +27,61 @@ function unlessAway(error: unknown): undefined {
   if (!hasCode(error, 'unreachable', 'timeout', 'busy')) throw error;
 }
 
-/** Undefined if the tasks must restart. With `restart: never` it throws refused instead. `request.path` begins with its part. */
+const merged = (all: readonly Found[]): Found => ({
+  added: sumOf(all, ({ added }) => added),
+  bytes: sumOf(all, ({ bytes }) => bytes),
+  items: firstOfEachKind(all.flatMap(({ items }) => items)),
+  kept: all.flatMap(({ kept }) => kept),
+  exists: all.some(({ exists }) => exists),
+  isUnsure: all.some(({ isUnsure }) => isUnsure),
+});
+
+/** Undefined if the tasks must restart. With `restart: never` it throws refused instead. */
 export async function planLive(
   ctx: ApiContext & { readonly live: LiveRestores },
   slot: SlotData,
-  { path, backup, restart = 'always', dryRun, delete: deletes }: RestoreRequest,
+  selected: readonly Selected[],
+  { restart = 'always', dryRun, delete: deletes }: RestoreRequest,
   signal: AbortSignal,
 ): Promise<LivePlan | undefined> {
   const { id: set, task } = slot;
   if (restart === 'always' || task === undefined) return undefined;
   if (restart === 'never' && deletes)
     throw new TaskOrgError('invalid_input', 'delete: needs a restart, so leave out restart: never');
-  const ask = (isDry: boolean) => ctx.live.ask(slot, { path, backup, dryRun: isDry }, signal);
+  /** Stops at the first path that needs a restart. `answers` has those of the paths before it, also after a failure. */
+  async function ask(isDry: boolean, answers: Found[] = []): Promise<Found | undefined> {
+    for (const { path, source } of selected) {
+      const found = await ctx.live.ask(slot, { path, backup: source.view.id, dryRun: isDry }, signal);
+      if (found === undefined) return undefined;
+      answers.push(found);
+    }
+    return merged(answers);
+  }
   async function add(): Promise<Found | undefined> {
     await expectNoConflict(ctx, `restore of files in ${set}`, {
       kind: 'restore',
       tasks: task ? [task.id] : [],
       driver: ctx.self,
     });
-    const done = await ask(false);
+    // The paths are added one after another, so whatever can be refused must be refused before the first.
+    if (selected.length > 1) {
+      const all = planned ?? (await ask(true));
+      if (all === undefined) return undefined;
+      if (all.added > 0) await expectRoomToAdd(ctx, set, all.bytes, all.added);
+    }
+    const answers: Found[] = [];
+    const outcome = await ask(false, answers).catch(toTaskOrgError);
+    const hasAdded = answers.some(({ added }) => added > 0);
     // Until a backup has the files, a failover of an ordinary volume would lose them again. The next periodic one is the fallback.
-    if (done?.added && !task?.spec.replication) backUpSlot(ctx, slot, {}).catch(() => {});
-    return done;
+    if (hasAdded && !task?.spec.replication) backUpSlot(ctx, slot, {}).catch(() => {});
+    if (outcome !== undefined && !(outcome instanceof TaskOrgError)) return outcome;
+    const cause = outcome ?? needsRestart();
+    if (!hasAdded) throw cause;
+    const progress = `only ${answers.length} of the ${selected.length} paths were restored`;
+    throw new TaskOrgError(cause.code, `${progress}. For ${selected[answers.length]?.path}, ${cause.message}`, {
+      hint: 'repeat the restore, which adds what is still missing',
+      cause,
+    });
   }
   const planned = restart === 'if-needed' || dryRun ? await ask(true).catch(unlessAway) : undefined;
   if (restart === 'if-needed' && planned === undefined) return undefined;

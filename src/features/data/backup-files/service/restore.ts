@@ -3,6 +3,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { isActive } from '#model/records.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { costOfPath } from '#services/api/restore-plan.ts';
+import type { SlotData } from '#services/api/views-data.ts';
 import {
   graftOntoNewest,
   importIntoSlot,
@@ -16,6 +17,7 @@ import { changesAnything, nestedIn } from '../text.ts';
 import { planLive } from './live-plan.ts';
 import type { LiveRestores } from './live-restore.ts';
 import { findPlace, mountPointsOf, usersOf } from './places.ts';
+import { firstOfEachKind, mergePlans, type Selected, withoutOverlaps } from './selection.ts';
 import type { Snapshots } from './snapshots.ts';
 
 const LISTED_DATABASES = 20;
@@ -25,8 +27,38 @@ export interface FilesContext extends WriterContext {
   readonly live: LiveRestores;
 }
 
-/** Puts one file or folder of a snapshot back. `signal` cancels it only until the tasks are stopped. */
-export async function restorePath(
+/** One of the request's paths. `given` is the path as the request has it. */
+type Wanted = Selected & { readonly given: string };
+
+/** Plans each path against the newest backup. With `wholeDatabases`, a path grows to the databases that it touches. */
+async function planEach(
+  ctx: FilesContext,
+  slot: SlotData,
+  all: Wanted[],
+  request: RestoreRequest,
+  signal: AbortSignal,
+) {
+  const planOf = ({ source, path, exact }: Wanted) =>
+    planOnNewest(ctx, slot, source, { path, exact, deletes: request.delete }, signal);
+  const planned = [];
+  for (let one of all) {
+    let plan = await planOf(one);
+    if (request.wholeDatabases && plan.databases.length > 0) {
+      one = { ...one, ...withWholeDatabases(one.path, plan.databases) };
+      plan = await planOf(one);
+    }
+    planned.push({ ...one, plan });
+  }
+  return withoutOverlaps(planned);
+}
+
+function wholeDatabaseCommand(volume: string, { given, source: { view } }: Wanted): string {
+  const id = view.kind === 'offsite' ? view.id : view.id.slice(-12);
+  return `task-org restore ${quoteWord(`${volume}:${given}`)} --backup ${id} --whole-database`;
+}
+
+/** Puts files and folders of snapshots back, with at most one restart. `signal` cancels it only until the tasks are stopped. */
+export async function restorePaths(
   ctx: FilesContext,
   volume: string,
   request: RestoreRequest,
@@ -34,30 +66,33 @@ export async function restorePath(
 ): Promise<RestorePlan> {
   const { snapshots } = ctx;
   const { peer } = ctx.driver;
-  const { slot, path } = findPlace(peer, volume, request.path);
+  const { slot } = findPlace(peer, volume, request.path);
   const { id: set, task } = slot;
   if (task === undefined)
     throw new TaskOrgError('refused', `the task of ${set} was removed`, {
       hint: 'deploy it again, or download the files',
     });
-  const source = await snapshots.find(slot, request.backup, signal);
-  const nested = nestedIn(path, mountPointsOf(peer, slot)).map(({ at }) => at);
-  const live = await planLive(ctx, slot, { ...request, path, backup: source.view.id }, signal);
+  const wanted: Wanted[] = [];
+  for (const { path: given, backup } of [request, ...(request.also ?? [])])
+    wanted.push({
+      given,
+      path: findPlace(peer, volume, given).path,
+      source: await snapshots.find(slot, backup, signal),
+    });
+  const selected = withoutOverlaps(wanted);
+  const points = mountPointsOf(peer, slot);
+  const nested = selected.flatMap(({ path }) => nestedIn(path, points)).map(({ at }) => at);
+  const live = await planLive(ctx, slot, selected, request, signal);
   if (live?.isCertain) return { ...(await live.carryOut()), nested };
   const unsaved = await refreshNewest(ctx, slot);
-  let query = { path, deletes: request.delete };
-  let plan = await planOnNewest(ctx, slot, source, query, signal);
-  if (request.wholeDatabases && plan.databases.length > 0) {
-    query = { ...query, ...withWholeDatabases(path, plan.databases) };
-    plan = await planOnNewest(ctx, slot, source, query, signal);
-  }
+  const each = await planEach(ctx, slot, selected, request, signal);
+  let plan = mergePlans(each.map((one) => one.plan));
   const { added, changed, removed } = plan.counts;
   const onlyAdds = added > 0 && changed + removed + plan.databases.length + unsaved.length === 0;
   if (live !== undefined && onlyAdds) return { ...(await live.carryOut()), nested };
-  const databases = plan.databases.sort((a, b) => Number(b.isPartial) - Number(a.isPartial)).slice(0, LISTED_DATABASES);
-  const id = source.view.kind === 'offsite' ? source.view.id : source.view.id.slice(-12);
-  const whole = `task-org restore ${quoteWord(`${volume}:${request.path}`)} --backup ${id} --whole-database`;
-  const mixed = databaseWarnings(plan.databases, whole);
+  const databases = plan.databases.slice(0, LISTED_DATABASES);
+  const splitting = each.find((one) => one.plan.databases.some(({ isPartial }) => isPartial));
+  const mixed = splitting ? databaseWarnings(plan.databases, wholeDatabaseCommand(volume, splitting)) : [];
   const restarts = usersOf(peer, slot)
     .filter(isActive)
     .map(({ spec }) => spec.name);
@@ -65,16 +100,20 @@ export async function restorePath(
   const planned = { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
   if (isPresent) return { ...planned, warnings: [] };
   if (request.dryRun) return { ...planned, cost: await costOfPath(ctx, set, plan) };
-  const change = { ...query, root: await snapshots.call('extract', [source], query, signal) };
-  const target = { set, ...(await graftOntoNewest(ctx, slot, [change], signal)) };
+  const changes: Parameters<typeof graftOntoNewest>[2][number][] = [];
+  for (const { source, path, exact } of each) {
+    const query = { path, exact, deletes: request.delete };
+    changes.push({ ...query, root: await snapshots.call('extract', [source], query, signal) });
+  }
+  const target = { set, ...(await graftOntoNewest(ctx, slot, changes, signal)) };
   signal.throwIfAborted();
   const done = await importIntoSlot(ctx, task, slot.slot, {
     targets: [target],
     readsData: true,
     restore: { what: `restore of files in ${set}`, stop: stopWavesKeepingEnded([task]) },
     stage: async () => {
-      const grafted = await graftOntoNewest(ctx, slot, [change]);
-      plan = { ...grafted.plan, databases };
+      const grafted = await graftOntoNewest(ctx, slot, changes);
+      plan = { ...grafted.plan, items: firstOfEachKind(grafted.plan.items), databases };
       return grafted;
     },
   });
