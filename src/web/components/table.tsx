@@ -91,10 +91,10 @@ export function Table<T>({ rows, columns, id, empty = 'None.', pageSize = 50, on
       {actions && selected.length > 0 && (
         <fieldset class="chips selection" aria-label="Selection">
           <strong>{selected.length} selected</strong>
-          {actions.of(selected, false)}
           <button type="button" onClick={() => select(selected.length < shown.length ? shown : [])}>
             Select {selected.length < shown.length ? 'all' : 'none'}
           </button>
+          {actions.of(selected, false)}
         </fieldset>
       )}
       <Pager page={page} pages={pages} onChange={setPage} />
