@@ -95,7 +95,7 @@ export const E2E_IN_SOAK = [
   // faults/agent, faults/names, and the unit tests of the store and of joining.
   'faults/{cloned-disk,records,start}',
   // web/page
-  'web/{daily-use,editor,files,views}',
+  'web/{daily-use,editor,file-manager,files,views}',
   // data/secrets and upgrade/rolling restore an export into a new cluster. The unit tests of export.
   'data/{export,export-images,export-project-files,export-strategies,rehearse}',
   // data/commands restores, imports, regroups and rolls back data under faults. data/moves, data/mounts, hosts/compose-failover,

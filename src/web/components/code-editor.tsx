@@ -90,12 +90,18 @@ export function CodeEditor(props: Props) {
   );
 }
 
-export function TextDiff(props: { label: string; isYaml: boolean; before: string; after: string }) {
+/** Without `before`, it only shows the text. */
+export function TextDiff(props: { label: string; isYaml: boolean; before?: string | undefined; after: string }) {
   const { label, isYaml, before, after } = props;
   const parent = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
     if (!parent.current) return;
-    const merge = unifiedMergeView({ original: before, mergeControls: false, gutter: false, collapseUnchanged: {} });
+    const merge = unifiedMergeView({
+      original: before ?? '',
+      mergeControls: false,
+      gutter: false,
+      collapseUnchanged: {},
+    });
     const extensions = [
       common(label, isYaml),
       EditorState.readOnly.of(true),
@@ -110,5 +116,5 @@ export function TextDiff(props: { label: string; isYaml: boolean; before: string
     });
     return () => view.destroy();
   }, [label, isYaml, before, after]);
-  return <div class={before ? 'code' : 'code added'} ref={parent} />;
+  return <div class={before === '' ? 'code added' : 'code'} ref={parent} />;
 }

@@ -4,6 +4,7 @@ import {
   confirmationOf,
   describeKept,
   describePlan,
+  hasPictureName,
   RESTORE_VERBS,
   splitsDatabase,
 } from '#features/data/backup-files/text.ts';
@@ -13,10 +14,10 @@ import { download } from '../state/download.ts';
 import type { Query } from '../state/query.ts';
 import { awaitData } from '../state/restored-data.ts';
 import { Store } from '../state/store.ts';
+import { PICTURE_BYTES } from '../state/thumbnails.ts';
 import { Action } from './forms.tsx';
 import { Loaded, Notice } from './layout.tsx';
 
-const PREVIEW_BYTES = 32 * 1024 ** 2;
 const PREVIEW_PIXELS = 960;
 
 /** Counts this page's changes to the data, after which listings are read again. */
@@ -36,16 +37,18 @@ export interface Chosen {
   name: string;
 }
 
-export const describeFile = ({ kind, sizeBytes, target, modifiedAt }: FileView): string =>
-  `${{ file: bytes(sizeBytes), directory: 'Folder', link: `Link to ${target}`, other: 'Pipe' }[kind]} · ${dateTime(modifiedAt)}`;
+export const describeSize = ({ kind, sizeBytes, target }: FileView): string =>
+  ({ file: bytes(sizeBytes), directory: 'Folder', link: `Link to ${target}`, other: 'Pipe' })[kind];
+export const describeFile = (file: FileView): string => `${describeSize(file)} · ${dateTime(file.modifiedAt)}`;
+export const isPicture = ({ kind, path }: FileView): boolean => kind === 'file' && hasPictureName(path);
 
-const contentPath = ({ set, backup, file }: Chosen): string =>
-  v1`/volumes/${set}/content?path=${file.path}` + (backup && `&backup=${encodeURIComponent(backup)}`);
+export const contentPath = ({ set, backup, file }: Chosen, route = 'content'): string =>
+  v1`/volumes/${set}/${route}?path=${file.path}` + (backup && `&backup=${encodeURIComponent(backup)}`);
 
 export const DownloadFile = (chosen: Chosen) => (
   <Action
     label="Download"
-    done={`Saved ${chosen.name}`}
+    done={`Downloading ${chosen.name}`}
     run={() => download(contentPath(chosen), chosen.file.kind === 'file' ? chosen.name : `${chosen.name}.tar`)}
   />
 );
@@ -54,10 +57,8 @@ export const DownloadFile = (chosen: Chosen) => (
 export function Preview(chosen: Chosen) {
   const canvas = useRef<HTMLCanvasElement>(null);
   const [shown, setShown] = useState('');
-  const { kind, sizeBytes } = chosen.file;
-  const isPicture =
-    kind === 'file' && sizeBytes <= PREVIEW_BYTES && /\.(jpe?g|png|gif|webp|avif|heic)$/i.test(chosen.name);
-  const path = isPicture ? `${contentPath(chosen)}#${chosen.file.modifiedAt}` : '';
+  const { file } = chosen;
+  const path = isPicture(file) && file.sizeBytes <= PICTURE_BYTES ? `${contentPath(chosen)}#${file.modifiedAt}` : '';
   useEffect(() => {
     const stop = new AbortController();
     const draw = async (): Promise<void> => {
@@ -76,15 +77,25 @@ export function Preview(chosen: Chosen) {
 
 const restore = (set: string, body: object) => call<RestorePlan>('POST', v1`/volumes/${set}/restore-files`, body);
 
-function Plan(chosen: Chosen) {
-  const { set, backup, latest = backup, file, name } = chosen;
-  const { path } = file;
+/** Entries of one data set. */
+type Several = readonly [Chosen, ...Chosen[]];
+
+function nameAmong(all: Several, path: string): string {
+  const top = all.find(({ file }) => `${path}/`.startsWith(`${file.path}/`));
+  return top ? top.name + path.slice(top.file.path.length) : path.replace(/.*\//s, '');
+}
+
+function Plan({ all }: { all: Several }) {
+  const [{ set }] = all;
   const [deletes, setDeletes] = useState(false);
   const [answer, setAnswer] = useState<Query<RestorePlan> & { body?: string }>({});
   // Undefined until a plan has shown that the path is only a part of a database.
   const [isWhole, setWhole] = useState<boolean>();
-  const scope = isWhole ? { backup: latest, wholeDatabases: true } : { backup };
-  const body = JSON.stringify({ path, ...scope, delete: deletes, restart: 'if-needed' });
+  const [first, ...also] = all.map(({ file: { path }, backup, latest = backup }) => ({
+    path,
+    backup: isWhole ? latest : backup,
+  }));
+  const body = JSON.stringify({ ...first, also, wholeDatabases: isWhole, delete: deletes, restart: 'if-needed' });
   useEffect(() => {
     let isWanted = true;
     restore(set, { ...JSON.parse(body), dryRun: true }).then(
@@ -96,8 +107,8 @@ function Plan(chosen: Chosen) {
   }, [set, body]);
   return (
     <>
-      <Preview {...chosen} />
-      {file.kind === 'directory' && (
+      {all.length === 1 && <Preview {...all[0]} />}
+      {all.some(({ file }) => file.kind === 'directory') && (
         <label>
           <input type="checkbox" checked={deletes} onChange={() => setDeletes(!deletes)} /> Also delete what this
           version of the folder lacks
@@ -124,10 +135,7 @@ function Plan(chosen: Chosen) {
               {plan.items.map((one) => (
                 <li key={one.path}>
                   <div>
-                    <strong>{RESTORE_VERBS[one.change]}</strong>{' '}
-                    <bdi>
-                      {one.path.startsWith(path) ? name + one.path.slice(path.length) : one.path.replace(/.*\//s, '')}
-                    </bdi>
+                    <strong>{RESTORE_VERBS[one.change]}</strong> <bdi>{nameAmong(all, one.path)}</bdi>
                     <small>
                       {one.was ? `Now ${describeFile(one.was)}; afterwards ${describeFile(one)}` : describeFile(one)}
                     </small>
@@ -142,12 +150,22 @@ function Plan(chosen: Chosen) {
   );
 }
 
-export function RestoreFile(chosen: Chosen) {
+export function RestoreFiles({
+  all,
+  label = 'Put back',
+  onDone,
+}: {
+  all: Several;
+  label?: string;
+  onDone?: () => void;
+}) {
+  const [{ set, name }] = all;
   const run = async (form: FormData) => {
     if (!form.has('shown')) throw new Error('Nothing is restored until this dialog shows what would change.');
-    const done = noteChange(await restore(chosen.set, JSON.parse(String(form.get('shown')))));
+    const done = noteChange(await restore(set, JSON.parse(String(form.get('shown')))));
     const kept = describeKept(done, Number(form.get('added')));
     if (kept !== undefined) throw new Error(kept);
+    onDone?.();
     if (!done.isLive) return { ...done, outcome: () => awaitData(done.set) };
     // The listings show the newest backup, which lacks the file so far.
     const [, task = '', slot = 0] = /^(.*)\.(\d+)$/.exec(done.set) ?? [];
@@ -155,8 +173,8 @@ export function RestoreFile(chosen: Chosen) {
     return done;
   };
   return (
-    <Action label="Put back" done={`${chosen.name} is back`} run={run}>
-      <Plan {...chosen} />
+    <Action label={label} done={all.length > 1 ? `${all.length} entries are back` : `${name} is back`} run={run}>
+      <Plan all={all} />
     </Action>
   );
 }

@@ -1,13 +1,27 @@
 import { useMemo } from 'preact/hooks';
 import { queryString } from '#client/query-string.ts';
-import type { Differences, Entries, FileView, SnapshotView, Versions } from '#features/data/backup-files/schemas.ts';
-import { DownloadFile, dataChanges, describeFile, RestoreFile } from '../components/file-actions.tsx';
-import { type Children, Empty, Loaded, Notice } from '../components/layout.tsx';
+import type {
+  Difference,
+  Differences,
+  Entries,
+  FileView,
+  SnapshotView,
+  Version,
+  Versions,
+} from '#features/data/backup-files/schemas.ts';
+import { DownloadFile, dataChanges, describeFile, isPicture, RestoreFiles } from '../components/file-actions.tsx';
+import { FileRow, type Row, SelectAll } from '../components/file-rows.tsx';
+import { Empty, Loaded, Notice } from '../components/layout.tsx';
 import { dateTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { type Query, useQuery } from '../state/query.ts';
 import { href, route, useParam } from '../state/router.ts';
 import { useStore } from '../state/store.ts';
+
+const PAGE_ROWS = '500';
+/** A list opens as thumbnails if it has this many pictures, and they are at least half of its files. */
+const MANY_PICTURES = 4;
+const COLUMNS = { name: 'Name', size: 'Size', modified: 'Modified' };
 
 /** A folder or file in one snapshot. `backup` is empty for the present data. */
 export interface Place {
@@ -42,34 +56,71 @@ export const describeSnapshot = ({ id, kind, at, newest, pinned }: SnapshotView)
 
 const nameIn = ({ path, name }: Place, file: FileView): string => file.path.slice(path.length + 1) || name;
 
-export const FileRow = ({
-  file,
-  name,
-  backup,
-  note,
-  children,
-}: Children & { file: FileView; name: string; backup: string; note?: string }) => (
-  <li>
-    <a href={linkTo({ path: file.path, backup, view: '', q: '' })}>
-      <bdi>{name}</bdi>
-      {file.kind === 'directory' && '/'}
-      <small>{describeFile(file)}</small>
-      {note && <small>{note}</small>}
-    </a>
-    {children && <div class="chips">{children}</div>}
-  </li>
-);
+type Columns = Readonly<Record<string, string>>;
 
-function Rows({
-  page,
-  empty,
-  children,
-}: Children & { page: { items: FileView[]; next?: string; warnings?: string[] }; empty: string }) {
-  const { items, next, warnings = [] } = page;
+/** The order in the URL, as fields of a query, if this view has that column. */
+function useOrder(columns: Columns) {
+  const [wanted] = useParam('sort');
+  const sort = wanted.replace(/^-/, '');
+  if (!Object.hasOwn(columns, sort)) return { sort: columns.deleted ? 'deleted' : 'name', descending: '' };
+  return { sort, descending: sort === wanted ? '' : 'true' };
+}
+
+function Headings({ columns }: { columns: Columns }) {
+  const { sort, descending } = useOrder(columns);
+  // Deletions are sorted by their age, so their times run the other way.
+  const arrow = Boolean(descending) === (sort === 'deleted') ? '↑' : '↓';
+  const sortBy = (key: string): void =>
+    location.replace(linkTo({ sort: key === sort && !descending ? `-${key}` : key }));
+  return (
+    <fieldset class="file-columns" aria-label="Sort by">
+      {Object.entries(columns).map(([key, label]) => (
+        <button key={key} type="button" class={key} aria-pressed={key === sort} onClick={() => sortBy(key)}>
+          {label} {key === sort && arrow}
+        </button>
+      ))}
+    </fieldset>
+  );
+}
+
+interface RowsProps {
+  rows: Row[];
+  page?: { next?: string; warnings?: string[] };
+  empty: string;
+  /** The headings by sort key. Only a list that has them can be sorted, or shown as thumbnails. */
+  columns?: Columns | undefined;
+}
+
+export function Rows({ rows, page: { next, warnings = [] } = {}, empty, columns }: RowsProps) {
+  const [layout, setLayout] = useParam('layout');
+  const files = rows.filter(({ file }) => file.kind === 'file');
+  const pictures = columns ? files.filter(({ file }) => isPicture(file)).length : 0;
+  const isGrid = pictures > 0 && (layout ? layout === 'grid' : pictures >= Math.max(MANY_PICTURES, files.length / 2));
   return (
     <>
       {warnings.length > 0 && <Notice>{warnings.join('\n')}</Notice>}
-      {items.length === 0 ? <Empty>{empty}</Empty> : <ul class="files">{children}</ul>}
+      {rows.length === 0 ? (
+        <Empty>{empty}</Empty>
+      ) : (
+        <div class={isGrid ? 'file-grid' : 'file-list'}>
+          <div class="chips file-tools">
+            <SelectAll rows={rows} />
+            {pictures > 0 && (
+              <label>
+                <input type="checkbox" checked={isGrid} onChange={() => setLayout(isGrid ? 'list' : 'grid')} />{' '}
+                Thumbnails
+              </label>
+            )}
+          </div>
+          {columns && <Headings columns={columns} />}
+          <ul>
+            {rows.map((row) => {
+              const link = linkTo({ path: row.file.path, backup: row.backup, view: '', q: '' });
+              return <FileRow key={row.file.path + row.backup} row={row} link={link} isTile={isGrid} />;
+            })}
+          </ul>
+        </div>
+      )}
       {next && (
         <a class="button" href={linkTo({ after: next })}>
           Next page
@@ -88,15 +139,18 @@ function useAfter({ path }: Place): string {
 export function Contents(place: Place) {
   const { set, path, backup } = place;
   const [search] = useParam('q');
+  const paging = { ...useOrder(COLUMNS), after: useAfter(place), limit: PAGE_ROWS };
+  const rowOf = (file: FileView): Row => ({
+    set,
+    file,
+    name: nameIn(place, file),
+    backup,
+    isSelectable: backup !== '',
+  });
+  const empty = search ? 'No name matches.' : 'This folder is empty.';
   return (
-    <Loaded query={useFiles<Entries>(set, 'entries', { path, backup, search: search.trim(), after: useAfter(place) })}>
-      {(page) => (
-        <Rows page={page} empty={search ? 'No name matches.' : 'This folder is empty.'}>
-          {page.items.map((file) => (
-            <FileRow key={file.path} file={file} name={nameIn(place, file)} backup={backup} />
-          ))}
-        </Rows>
-      )}
+    <Loaded query={useFiles<Entries>(set, 'entries', { path, backup, search: search.trim(), ...paging })}>
+      {(page) => <Rows page={page} rows={page.items.map(rowOf)} columns={COLUMNS} empty={empty} />}
     </Loaded>
   );
 }
@@ -104,32 +158,27 @@ export function Contents(place: Place) {
 export function History({ what, ...place }: Place & { what: 'versions' | 'deleted' }) {
   const { set, path } = place;
   const [offsite] = useParam('offsite');
+  const isDeleted = what === 'deleted';
+  const columns = { ...COLUMNS, deleted: 'Last backed up' };
+  const paging = { ...useOrder(columns), after: useAfter(place), limit: PAGE_ROWS };
+  function rowOf(file: Version): Row {
+    const { newest, id: latest } = file.lastSeen;
+    const name = nameIn(place, file);
+    const chosen = { set, file, backup: newest ? '' : file.backup, latest, name: name.replace(/.*\//s, '') };
+    const note = newest ? 'The present version' : `Last backed up ${describeSnapshot(file.lastSeen)}`;
+    const actions = (
+      <>
+        {!isDeleted && <DownloadFile {...chosen} />}
+        {!newest && <RestoreFiles all={[chosen]} />}
+      </>
+    );
+    return { ...chosen, name, note, actions, isSelectable: isDeleted };
+  }
+  const empty = isDeleted ? 'No backup has anything that is missing here now.' : 'No backup has it.';
   return (
-    <Loaded query={useFiles<Versions>(set, what, { path, offsite })}>
+    <Loaded query={useFiles<Versions>(set, what, { path, offsite, ...(isDeleted && paging) })}>
       {(page) => (
-        <Rows
-          page={page}
-          empty={what === 'deleted' ? 'No backup has anything that is missing here now.' : 'No backup has it.'}
-        >
-          {page.items.map((file) => {
-            const { newest } = file.lastSeen;
-            const name = nameIn(place, file);
-            const chosen = {
-              set,
-              file,
-              backup: newest ? '' : file.backup,
-              latest: file.lastSeen.id,
-              name: name.replace(/.*\//s, ''),
-            };
-            const note = newest ? 'The present version' : `Last backed up ${describeSnapshot(file.lastSeen)}`;
-            return (
-              <FileRow key={file.path + file.backup} {...chosen} name={name} note={note}>
-                {what === 'versions' && <DownloadFile {...chosen} />}
-                {!newest && <RestoreFile {...chosen} />}
-              </FileRow>
-            );
-          })}
-        </Rows>
+        <Rows page={page} rows={page.items.map(rowOf)} columns={isDeleted ? columns : undefined} empty={empty} />
       )}
     </Loaded>
   );
@@ -139,24 +188,23 @@ export function Changes({ shown, other, ...place }: Place & { shown: SnapshotVie
   const { set, path, backup } = place;
   const idOf = ({ id, newest }: SnapshotView): string => (newest ? '' : id);
   const only = (one: SnapshotView): string => `Only in ${one.newest ? 'the present data' : describeSnapshot(one)}`;
+  function rowOf(file: Difference): Row {
+    const source = file.change === 'removed' ? other : shown;
+    const note = file.was ? `Differs. ${describeSnapshot(other)}: ${describeFile(file.was)}` : only(source);
+    const chosen = { set, file, name: nameIn(place, file), backup: idOf(source) };
+    return {
+      ...chosen,
+      note,
+      isSelectable: !source.newest,
+      actions: !source.newest && <RestoreFiles all={[chosen]} />,
+    };
+  }
+  const empty = shown === other ? 'There is no other backup yet.' : 'The two are the same here.';
   return (
     <Loaded
       query={useFiles<Differences>(set, 'differences', { path, from: idOf(other), to: backup, after: useAfter(place) })}
     >
-      {(page) => (
-        <Rows page={page} empty={shown === other ? 'There is no other backup yet.' : 'The two are the same here.'}>
-          {page.items.map((file) => {
-            const source = file.change === 'removed' ? other : shown;
-            const note = file.was ? `Differs. ${describeSnapshot(other)}: ${describeFile(file.was)}` : only(source);
-            const chosen = { set, file, name: nameIn(place, file), backup: idOf(source) };
-            return (
-              <FileRow key={file.path} {...chosen} note={note}>
-                {!source.newest && <RestoreFile {...chosen} />}
-              </FileRow>
-            );
-          })}
-        </Rows>
-      )}
+      {(page) => <Rows page={page} rows={page.items.map(rowOf)} empty={empty} />}
     </Loaded>
   );
 }

@@ -4,7 +4,15 @@ import type { Entries, Snapshots, SnapshotView } from '#features/data/backup-fil
 import { nestedIn } from '#features/data/backup-files/text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { BackupActions } from '../components/backup-actions.tsx';
-import { DownloadFile, describeFile, noteChange, Preview, RestoreFile } from '../components/file-actions.tsx';
+import {
+  DownloadFile,
+  describeFile,
+  isPicture,
+  noteChange,
+  Preview,
+  RestoreFiles,
+} from '../components/file-actions.tsx';
+import { Selection } from '../components/file-rows.tsx';
 import { Choice, Search } from '../components/forms.tsx';
 import { Card, ErrorNotice, Heading, Loaded, Notice } from '../components/layout.tsx';
 import { NeedsRole } from '../components/needs-role.tsx';
@@ -14,7 +22,8 @@ import { useList } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
 import { can } from '../state/session.ts';
 import '../styles/files.css';
-import { Changes, Contents, describeSnapshot, FileRow, History, linkTo, type Place, useFiles } from './file-lists.tsx';
+import { Changes, Contents, describeSnapshot, History, linkTo, type Place, Rows, useFiles } from './file-lists.tsx';
+import { TextPreview } from './file-text.tsx';
 
 const VIEWS = { '': 'Contents', deleted: 'Deleted', changes: 'Changes', versions: 'Versions' };
 
@@ -53,7 +62,7 @@ function SnapshotChoice({
 }) {
   const idOf = ({ id, newest }: SnapshotView): string => (newest && param === 'backup' ? '' : id);
   return (
-    <label class="choice">
+    <label class="choice snapshot">
       {label}{' '}
       <select
         value={chosen ? idOf(chosen) : '?'}
@@ -122,14 +131,13 @@ function Folder({ top, all, ...place }: Place & { top: Entries; all: SnapshotVie
           </Fragment>
         ))
       ) : (
-        <ul class="files">
-          {top.items.map((file) => {
+        <Rows
+          empty="This backup has no volume."
+          rows={top.items.map((file) => {
             const { name = '', mountedAt = [] } = mounts.find(({ path }) => path === file.path) ?? {};
-            return (
-              <FileRow key={file.path} file={file} name={name} backup={place.backup} note={mountedAt.join(', ')} />
-            );
+            return { ...place, file, name, note: mountedAt.join(', ') };
           })}
-        </ul>
+        />
       )}
     </>
   );
@@ -156,9 +164,11 @@ function Location({ set, top, all }: { set: string; top: Entries; all: SnapshotV
       </nav>
       <ErrorNotice error={error} />
       {chosen && (
-        <div class="chips">
+        <div class="chips file-summary">
           <DownloadFile {...chosen} />
-          {!top.snapshot.newest && <RestoreFile {...chosen} />}
+          {!top.snapshot.newest && (
+            <RestoreFiles all={[chosen]} label={chosen.file.kind === 'directory' ? 'Put back folder' : 'Put back'} />
+          )}
           <small>
             {describeFile(chosen.file)} · owner {chosen.file.uid}:{chosen.file.gid} · mode{' '}
             {chosen.file.mode.toString(8)}
@@ -168,6 +178,9 @@ function Location({ set, top, all }: { set: string; top: Entries; all: SnapshotV
       {error || (chosen && chosen.file.kind !== 'directory') ? (
         <>
           {chosen && <Preview {...chosen} />}
+          {chosen && chosen.file.kind === 'file' && !isPicture(chosen.file) && (
+            <TextPreview key={path + backup} chosen={chosen} shown={top.snapshot} />
+          )}
           <h3>Versions</h3>
           <History {...place} what="versions" />
         </>
@@ -208,6 +221,7 @@ function Browser({ set }: { set: string }) {
       )}
       <Loaded query={top}>{(data) => <Location set={set} top={data} all={all} />}</Loaded>
       <Freshness set={set} />
+      <Selection set={set} />
     </Card>
   );
 }

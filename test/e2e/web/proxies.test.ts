@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import { appCode } from '#test/fixtures/authenticator.ts';
 import { launchBrowser, layoutProblems } from '#test/fixtures/browser.ts';
-import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
+import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // The page of one peer through reverse proxies, and signing in there. The tests build on each other.
@@ -70,6 +70,16 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a re
     expect(await page.getByText('reverse proxy').count()).toBe(0);
     await page.getByRole('link', { name: 'Users and devices' }).click();
     await see('This device');
+  });
+
+  it('downloads below a path', async () => {
+    await api('POST', '/tasks', sleeper('notes', { volumes: ['notes:/data'] }));
+    await cluster.untilRunning(1, 'notes');
+    await cluster.cli(1, ['backup', 'now', 'notes']);
+    await page.getByRole('link', { name: 'Volumes' }).click();
+    const [saved] = await Promise.all([page.waitForEvent('download'), button('Download').click()]);
+    expect([new URL(saved.url()).pathname, await saved.failure()]).toEqual(['/cluster/v1/volumes/notes.0/files', null]);
+    await page.goBack();
   });
 
   it('sets a password only if it is typed twice', async () => {

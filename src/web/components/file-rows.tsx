@@ -1,0 +1,133 @@
+import type { ComponentChildren } from 'preact';
+import { useEffect, useRef } from 'preact/hooks';
+import { MAX_SELECTED } from '#features/data/backup-files/text.ts';
+import { dateTime } from '../format.ts';
+import { Store, useStore } from '../state/store.ts';
+import { thumbnailOf } from '../state/thumbnails.ts';
+import { type Chosen, contentPath, describeFile, describeSize, isPicture, RestoreFiles } from './file-actions.tsx';
+import { type Children, Icon } from './layout.tsx';
+
+const ICONS = {
+  directory: 'M1.5 3h5L8 5h6.5v8h-13z',
+  file: 'M3 1.5h6l4 4v9H3zM9 1.5v4h4',
+  picture: 'M1.5 2.5h13v11h-13zM2 12l4-5 3 4 2-2 3 3M11 5.5h.1',
+  link: 'M3 14V9a3 3 0 0 1 3-3h7M10 3l3 3-3 3',
+  other: 'M2 6h12M2 10h12',
+};
+
+export interface Row extends Chosen {
+  note?: string;
+  actions?: ComponentChildren;
+  isSelectable?: boolean;
+}
+
+/** It lasts across the pages, folders and backups of a data set, and has one version of each path. */
+const selection = new Store<readonly Chosen[]>([]);
+
+function Tick({ rows, label, children, ...props }: Children & { rows: readonly Row[]; label: string; class?: string }) {
+  const selected = useStore(selection);
+  const isChecked = rows.every((row) =>
+    selected.some((one) => one.file.path === row.file.path && one.backup === row.backup),
+  );
+  const toggle = (): void => {
+    const others = selected.filter((one) => !rows.some(({ file }) => file.path === one.file.path));
+    selection.set(isChecked ? others : [...others, ...rows]);
+  };
+  return (
+    <label {...props}>
+      <input type="checkbox" aria-label={label} checked={isChecked} onChange={toggle} /> {children}
+    </label>
+  );
+}
+
+export function SelectAll({ rows }: { rows: readonly Row[] }) {
+  const all = rows.filter(({ isSelectable }) => isSelectable);
+  if (all.length < 2 || all.length > MAX_SELECTED) return null;
+  return (
+    <Tick rows={all} label="Select all">
+      Select all
+    </Tick>
+  );
+}
+
+export function Selection({ set }: { set: string }) {
+  const [first, ...others] = useStore(selection);
+  const clear = (): void => selection.set([]);
+  useEffect(() => clear, [set]);
+  if (first?.set !== set) return null;
+  return (
+    <fieldset class="chips selection" aria-label="Selection">
+      <strong>{others.length + 1} selected</strong>
+      {others.length < MAX_SELECTED ? (
+        <RestoreFiles all={[first, ...others]} onDone={clear} />
+      ) : (
+        `Select at most ${MAX_SELECTED}, or put back their folder.`
+      )}
+      <button type="button" onClick={clear}>
+        Select none
+      </button>
+    </fieldset>
+  );
+}
+
+/** Has pixels only while it is on the screen or close to it. */
+function Thumbnail({ row }: { row: Row }) {
+  const ref = useRef<HTMLCanvasElement>(null);
+  const url = contentPath(row, 'picture');
+  useEffect(() => {
+    const canvas = ref.current as HTMLCanvasElement;
+    let stop = new AbortController();
+    const update = async (changes: IntersectionObserverEntry[]): Promise<void> => {
+      stop.abort();
+      stop = new AbortController();
+      const { signal } = stop;
+      const pixels = changes.at(-1)?.isIntersecting ? await thumbnailOf(url, row.file, signal) : undefined;
+      if (signal.aborted) return;
+      Object.assign(canvas, { width: pixels?.width ?? 0, height: pixels?.height ?? 0 });
+      if (pixels) canvas.getContext('2d')?.putImageData(pixels, 0, 0);
+    };
+    const observer = new IntersectionObserver(update, { rootMargin: '150px' });
+    observer.observe(canvas);
+    return () => [observer.disconnect(), stop.abort()];
+  }, [url, row.file.modifiedAt]);
+  return <canvas ref={ref} />;
+}
+
+/** The icon or thumbnail selects an entry that can be selected. Any other tile is all link. */
+export function FileRow({ row, link, isTile }: { row: Row; link: string; isTile: boolean }) {
+  const { file, name, note, actions, isSelectable } = row;
+  const kind = isPicture(file) ? 'picture' : file.kind;
+  const face = (
+    <>
+      <Icon outline={ICONS[kind]} />
+      {isTile && kind === 'picture' && <Thumbnail row={row} />}
+    </>
+  );
+  const title = (
+    <a href={link} title={`${name} · ${describeFile(file)}`}>
+      <bdi>{kind === 'directory' ? `${name}/` : name}</bdi>
+    </a>
+  );
+  return (
+    <li>
+      {isSelectable ? (
+        <Tick class={`file-icon ${kind}`} rows={[row]} label={`Select ${name}`}>
+          {face}
+        </Tick>
+      ) : (
+        <div class={`file-icon ${kind}`}>{face}</div>
+      )}
+      {isTile ? (
+        title
+      ) : (
+        <div class="file-facts">
+          {title}
+          <small class="size">{describeSize(file)}</small>
+          <small class="modified">{dateTime(file.modifiedAt)}</small>
+          {note !== undefined && <small class="note">{note}</small>}
+        </div>
+      )}
+      {!isTile && actions !== undefined && <div class="chips">{actions}</div>}
+    </li>
+  );
+}
