@@ -13,7 +13,7 @@ import {
   Text,
   Version,
 } from '#model/snapshot-paths.ts';
-import { MAX_SELECTED } from './text.ts';
+import { MAX_SELECTED } from './limits.ts';
 
 export { Difference, FileView, PAGE_ROWS, SnapshotView, Version };
 

@@ -1,8 +1,7 @@
 import { describeCost } from '#model/restore-cost-text.ts';
 import type { MountPoint, RestorePlan, RestoreRequest } from './schemas.ts';
 
-/** The most paths in one restore. Each is merged by itself while the tasks are stopped. */
-export const MAX_SELECTED = 100;
+export { MAX_SELECTED } from './limits.ts';
 
 export const hasPictureName = (path: string): boolean => /\.(jpe?g|png|gif|webp|avif|heic)$/i.test(path);
 
