@@ -103,10 +103,11 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     expect(await accessibilityProblems(page)).toEqual([]);
   }
   /** Cuts the power of the machine that serves the page until the test ends, and waits until the page follows another. */
-  async function cutPower(page: Page): Promise<void> {
+  async function cutPower(page: Page, before?: (victim: number) => Promise<unknown>): Promise<void> {
     const victim = await holder();
     const account = () => page.locator('.account small').textContent();
     await expect.poll(account, WAIT).toContain(`on ${nodeName(victim)}`);
+    await before?.(victim);
     cluster.fleet.setReachable([victim], false);
     const cutAt = await lab.kill(victim);
     onTestFinished(async () => {
@@ -266,8 +267,14 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await button(page, 'Put back').click();
     const dialog = page.getByRole('dialog');
     await dialog.getByText('adds 1 entry').waitFor();
-    await dialog.getByRole('button', { name: 'Put back' }).click();
-    await cutPower(page);
+    await cutPower(page, async (victim) => {
+      // Otherwise the restore could end before the power cut.
+      await lab.freeze(victim);
+      await Promise.all([
+        page.waitForRequest(/restore-files/),
+        dialog.getByRole('button', { name: 'Put back' }).click(),
+      ]);
+    });
     await dialog.getByText('no longer serves the page').waitFor();
   });
 
