@@ -307,7 +307,7 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await expect.poll(() => [...files, 'starts'].map(read), WAIT).toEqual(['old', 'old', 'old', 'xxx']);
   });
 
-  it('downloads by a link that any peer accepts, with the rights of its token', async () => {
+  it('downloads by a link that only its peer accepts, with the rights of its token', async () => {
     await cluster.untilRunning(1, 'album');
     write("Ann's #1.html", '<script>');
     await backUp();
@@ -319,15 +319,17 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
       '<script>',
     ]);
     const link = new URL(saved.url());
-    link.port = fs.readFileSync(join(cluster.dataDir(1), 'api.port'), 'utf8').trim();
+    const elsewhere = new URL(link);
+    elsewhere.port = fs.readFileSync(join(cluster.dataDir(1), 'api.port'), 'utf8').trim();
+    expect((await fetch(elsewhere)).status).toBe(401);
     expect(Object.fromEntries((await fetch(link)).headers)).toMatchObject({
       'content-length': '8',
       'content-disposition': 'attachment',
       'content-security-policy': expect.stringContaining('sandbox'),
     });
-    const logged = async () =>
-      (await client.audit()).find(({ node, path }) => node === 'node1' && path.includes('Ann'));
-    await expect.poll(logged, WAIT).toMatchObject({ path: expect.stringMatching(/\.html$/) });
+    const logged = async () => (await client.audit()).filter(({ path }) => /Ann.*\.html$/.test(path));
+    // The page's check and both uses of the link, without its code.
+    await expect.poll(logged, WAIT).toHaveLength(3);
 
     let tokens = 0;
     async function statusOf(url: string, rights: object, method = 'GET'): Promise<number> {

@@ -4,21 +4,25 @@ import type { TokenRecord } from '#features/cluster/api-access/model.ts';
 
 const [own, other] = ['a', 'b'].map((digit) => ({ id: digit.repeat(16), hash: digit })) as [TokenRecord, TokenRecord];
 
-const peer = ({ now = 0, keys = [1], tokens = [own, other] } = {}) =>
-  new DownloadLinks({ clock: { wall: () => now }, dataKeys: keys.map((byte) => Buffer.alloc(32, byte)) } as never, {
-    active: (id) => tokens.find((one) => one.id === id),
+const START = { now: 0, tokens: [own, other] };
+let world = START;
+const newPeer = () =>
+  new DownloadLinks({ clock: { wall: () => world.now } } as never, {
+    active: (id) => world.tokens.find((one) => one.id === id),
   });
+const peer = newPeer();
 
-function follow(link: string, at = peer()): TokenRecord | undefined {
+function follow(link: string, change = {}, at = peer): TokenRecord | undefined {
+  world = { ...START, ...change };
   const { url = '', code = '' } = splitLink(link) ?? {};
   return at.find(url, code);
 }
 
-const { url, expiresAt } = peer().create(own, "/v1/content?path=Ann's");
+const { url, expiresAt } = peer.create(own, "/v1/content?path=Ann's");
 
-it('is accepted by any peer, also after a key rotation, and as a browser escapes it', () => {
-  expect(follow(url.replace("'", '%27'), peer({ keys: [2, 1], now: expiresAt - 1 }))).toBe(own);
-  expect(follow(peer().create(own, '/v1/files').url)).toBe(own);
+it('is accepted as a browser escapes it', () => {
+  expect(follow(url.replace("'", '%27'), { now: expiresAt - 1 })).toBe(own);
+  expect(follow(peer.create(own, '/v1/files').url)).toBe(own);
 });
 
 it.each([
@@ -31,7 +35,7 @@ it.each([
   expect(follow(url.replace(from, to))).toBeUndefined();
 });
 
-it('ends with its time and with its token, and is only for its cluster', () => {
-  for (const change of [{ now: expiresAt }, { tokens: [other] }, { keys: [2] }])
-    expect(follow(url, peer(change))).toBeUndefined();
+it('ends with its time and with its token, and is only for its peer', () => {
+  for (const change of [{ now: expiresAt }, { tokens: [other] }]) expect(follow(url, change)).toBeUndefined();
+  expect(follow(url, {}, newPeer())).toBeUndefined();
 });
