@@ -30,10 +30,11 @@ export function branchExpiry(deps: {
       if (!deps.hasEngine()) return 'unknown';
       const announced = new Map<string, number>();
       for (const { id, name, stoppedAt, hasFiles } of await containers.list(signal)) {
-        if (!(clock.wall() - stoppedAt >= (hasFiles ? ANNOUNCE_AFTER_MS : KEEP_UNCHANGED_MS))) continue;
+        const keptMs = hasFiles ? ANNOUNCE_AFTER_MS : KEEP_UNCHANGED_MS;
+        if (!(clock.wall() - stoppedAt >= keptMs && deps.mayExpire(keptMs))) continue;
         const since = announcedAt.get(name) ?? clock.mono();
         if (hasFiles && clock.mono() - since < NOTICE_MS) announced.set(name, since);
-        else if (hasFiles || deps.mayExpire(KEEP_UNCHANGED_MS)) {
+        else {
           await containers.remove(id, signal);
           log[hasFiles ? 'warn' : 'info']({ container: name, hasFiles }, 'expired branch container removed');
         }

@@ -41,6 +41,6 @@ it('gives the full notice for a container that is old when the agent starts', as
   expect(await on(106)).toEqual([NOTICE, 'written']);
 });
 
-it('removes nothing by a clock that may be wrong', async () => {
-  expect(await machine(0, false)(2)).toEqual(['healthy', 'empty', 'written']);
+it('removes and announces nothing by a clock that may be wrong', async () => {
+  for (const day of [2, 400]) expect(await machine(0, false)(day)).toEqual(['healthy', 'empty', 'written']);
 });
