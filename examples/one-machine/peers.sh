@@ -55,6 +55,10 @@ power_off() {
     dir=$PEERS_DIR/$name
     # Tasks outlive their peer, so find both by their environment.
     pids=$(grep -lszF -e "PEER_DIR=$dir" -e "TASKORG_WORKDIR=$dir/" /proc/[0-9]*/environ | cut -d/ -f3)
+    # Programs such as nginx overwrite their environment, but stay in their replica's session and directory.
+    for pid in $(grep -shoP '"pid":\K\d+' "$dir"/copies/*/record.json | xargs -rn1 pgrep -s); do
+      [[ $(readlink "/proc/$pid/cwd") != "$dir"/* ]] || pids+=" $pid"
+    done
     for pid in $pids; do
       frozen=$(sed -n 's|^[0-9]*:freezer:\(.*/taskorg-.*\)|/sys/fs/cgroup/freezer\1/freezer.state|p' "/proc/$pid/cgroup" 2>/dev/null)
       kill -KILL "$pid" 2>/dev/null
