@@ -85,6 +85,9 @@ function nameAmong(all: Several, path: string): string {
   return top ? top.name + path.slice(top.file.path.length) : path.replace(/.*\//s, '');
 }
 
+const unlisted = ({ counts, items }: RestorePlan): number =>
+  counts.added + counts.changed + counts.removed - items.length;
+
 function Plan({ all }: { all: Several }) {
   const [{ set }] = all;
   const [deletes, setDeletes] = useState(false);
@@ -142,7 +145,9 @@ function Plan({ all }: { all: Several }) {
                   </div>
                 </li>
               ))}
+              {unlisted(plan) > 0 && <li>and {unlisted(plan)} more</li>}
             </ul>
+            <small>Once it has begun, the restore goes on if you leave this page.</small>
           </>
         )}
       </Loaded>

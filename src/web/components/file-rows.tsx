@@ -42,10 +42,11 @@ function Tick({ rows, label, children, ...props }: Children & { rows: readonly R
 
 export function SelectAll({ rows }: { rows: readonly Row[] }) {
   const all = rows.filter(({ isSelectable }) => isSelectable);
-  if (all.length < 2 || all.length > MAX_SELECTED) return null;
+  if (all.length < 2) return null;
+  const label = all.length > MAX_SELECTED ? `Select the first ${MAX_SELECTED}` : 'Select all';
   return (
-    <Tick rows={all} label="Select all">
-      Select all
+    <Tick rows={all.slice(0, MAX_SELECTED)} label={label}>
+      {label}
     </Tick>
   );
 }
@@ -61,7 +62,7 @@ export function Selection({ set }: { set: string }) {
       {others.length < MAX_SELECTED ? (
         <RestoreFiles all={[first, ...others]} onDone={clear} />
       ) : (
-        `Select at most ${MAX_SELECTED}, or put back their folder.`
+        `Select at most ${MAX_SELECTED}, or choose a backup under As of and put back their folder.`
       )}
       <button type="button" onClick={clear}>
         Select none

@@ -120,6 +120,8 @@ export function Form({
 }: Children & { label: string; onSubmit: Submit; buttons?: ComponentChildren; destructive?: boolean }) {
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<Error>();
+  const actions = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => void (error && actions.current?.scrollIntoView({ block: 'nearest' })), [error]);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     if (isBusy) return;
@@ -133,7 +135,7 @@ export function Form({
     <form onSubmit={submit}>
       {children}
       <ErrorNotice error={error} />
-      <div class="actions">
+      <div class="actions" ref={actions}>
         {buttons}
         <button type="submit" class={destructive ? 'primary destructive' : 'primary'} aria-busy={isBusy}>
           {label}

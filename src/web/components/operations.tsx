@@ -4,9 +4,10 @@ import { Action } from './forms.tsx';
 import { Card, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
 
-export function Operations() {
-  const { operations } = useCluster();
-  if (operations === undefined) return null;
+/** With `task`, only those that concern the task of that name. */
+export function Operations({ task }: { task?: string }) {
+  const operations = useCluster().operations?.filter(({ tasks }) => task === undefined || tasks.includes(task));
+  if (!operations?.length) return null;
   return (
     <Card title="Operations">
       <Table

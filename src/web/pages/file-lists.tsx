@@ -188,9 +188,11 @@ export function Changes({ shown, other, ...place }: Place & { shown: SnapshotVie
   const { set, path, backup } = place;
   const idOf = ({ id, newest }: SnapshotView): string => (newest ? '' : id);
   const only = (one: SnapshotView): string => `Only in ${one.newest ? 'the present data' : describeSnapshot(one)}`;
-  function rowOf(file: Difference): Row {
-    const source = file.change === 'removed' ? other : shown;
-    const note = file.was ? `Differs. ${describeSnapshot(other)}: ${describeFile(file.was)}` : only(source);
+  function rowOf(found: Difference): Row {
+    // A row has the version that can be put back, so of a changed file never the present one.
+    const [file, rival] = found.was && shown.newest ? [found.was, found] : [found, found.was];
+    const [source, compared] = found.change === 'removed' || file !== found ? [other, shown] : [shown, other];
+    const note = rival ? `Differs. ${describeSnapshot(compared)}: ${describeFile(rival)}` : only(source);
     const chosen = { set, file, name: nameIn(place, file), backup: idOf(source) };
     return {
       ...chosen,

@@ -39,6 +39,8 @@ export function TextPreview({ chosen, shown }: { chosen: Chosen; shown: Snapshot
   const query = useQuery(JSON.stringify(sides), { load, everyMs: Number.POSITIVE_INFINITY });
   const view = ([before, after]: string[]) => {
     if (before === after) return <Empty>The two versions have the same text.</Empty>;
+    if (before?.replaceAll('\r\n', '\n') === after?.replaceAll('\r\n', '\n'))
+      return <Empty>The two versions differ only in their line endings.</Empty>;
     const texts = after === undefined ? { after: before ?? '' } : { before, after };
     return <TextDiff label={`Text of ${name}`} isYaml={/\.ya?ml$/.test(name)} {...texts} />;
   };

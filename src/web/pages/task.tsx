@@ -9,6 +9,7 @@ import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice, Tabs } fro
 import { Lifecycle, taskTarget } from '../components/lifecycle.tsx';
 import { lazy } from '../components/lazy.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
+import { Operations } from '../components/operations.tsx';
 import { OutagePhases } from '../components/outage.tsx';
 import { Table } from '../components/table.tsx';
 import { ago, dateTime, NONE } from '../format.ts';
@@ -204,6 +205,7 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
         </Notice>
       )}
       {task.error && <Notice>{task.error}</Notice>}
+      <Operations task={task.name} />
       <TaskSections task={task} base={['tasks', name]} tab={tab} />
     </>
   );

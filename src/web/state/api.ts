@@ -44,6 +44,10 @@ export async function request(method: string, path: string, body?: object, signa
   const isSignIn = method === 'POST' && path === '/v1/session';
   if (response.status === 401 && !isSignIn && token === sessionToken()) loseSession();
   const { error } = (await response.json().catch(() => ({}))) as Partial<ErrorView>;
+  if (!error && response.status === 504)
+    throw new Error(
+      'A proxy stopped waiting for the peer. The work may still go on, so look at its result before you repeat it.',
+    );
   if (!error) throw new Error(`The peer answered with status ${response.status}.`);
   throw new ApiError(error);
 }

@@ -30,7 +30,9 @@ export function forgetSession(): void {
 /** Forgets a session that the peer has refused. The peer does not tell a stranger why, so the page says what it knows. */
 export function loseSession(): void {
   const { expiresAt, isUser } = identity.value ?? {};
-  const change = isUser ? 'your password or role was changed, or your user was removed' : 'its token was revoked';
+  const change = isUser
+    ? 'your password, second factor or role was changed, or your user was removed'
+    : 'its token was revoked';
   let reason = `this device was signed out from elsewhere, or ${change}`;
   if (!identity.value) reason = 'your session has expired or was ended from elsewhere';
   else if (expiresAt && expiresAt <= Date.now()) reason = 'your session has expired';

@@ -18,10 +18,11 @@ import { drawPhoto, withExif } from '#test/fixtures/photos.ts';
 const PHONE = { width: 390, height: 844 };
 const PHOTO_BYTES = 3 << 20;
 const WAIT = { timeout: WAIT_MS };
-/** Records each start and each request, and answers with its process id. */
+/** Records each start and each request, and answers with its process id. It takes a while to stop. */
 const APPLICATION = `fs.appendFileSync('data/starts', 'x');
   http.createServer(({ url }, response) => { fs.appendFileSync('data/writes', url); response.end(String(process.pid)); })
-    .listen(process.argv[1], '127.0.0.1')`;
+    .listen(process.argv[1], '127.0.0.1');
+  process.on('SIGTERM', () => setTimeout(process.exit, 3000))`;
 /** Once the tiles on the screen are drawn, the name of each and the quarter that has a red sun. */
 const READ_TILES = `{
   const tiles = [...document.querySelectorAll('li canvas')].filter((one) => {
@@ -213,9 +214,9 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
   });
 
   it('loads three thumbnails at a time, cancels those scrolled away, and puts back the largest selection', async () => {
-    for (let i = 1; i <= 100; i++) write(`many/${i}.png`, `${i}`);
+    for (let i = 1; i <= 101; i++) write(`many/${i}.png`, `${i}`);
     await backUp();
-    for (let i = 1; i <= 100; i++) fs.rmSync(join(data, `many/${i}.png`));
+    for (let i = 1; i <= 101; i++) fs.rmSync(join(data, `many/${i}.png`));
     await backUp();
     const waiting = new Set<Request>();
     await page.route(/picture\?/, (route) => void waiting.add(route.request()));
@@ -226,9 +227,10 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await page.evaluate('scrollTo(0, 99999)');
     await expect.poll(isNearTop, WAIT).toEqual([false, false, false]);
     await page.unrouteAll();
-    await tick('all');
+    await tick('the first 100');
     await press('Put back');
     await see('adds 100 entries');
+    await see('and 80 more');
     await page.locator('dialog [type=submit]').click();
     await see('100 entries are back');
     expect([fs.readdirSync(join(data, 'many')).length, read('starts')]).toEqual([100, 'x']);
@@ -270,15 +272,16 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
       .poll(() => page.locator('.cm-deletedChunk, .cm-changedLine').allTextContents(), WAIT)
       .toEqual(['buy milk', 'buy bread']);
     await checkView('text');
-    await open('docs', `backup=${first}`);
+    await open('docs', `view=changes&from=${first}`);
     await tick('note10.html');
-    await page.getByLabel('As of').selectOption(second);
+    await open('docs', `backup=${second}`);
     await page.getByText(/^6 ?B$/).waitFor();
     for (const name of ['note2', 'old']) await tick(name);
     await press('Put back');
     await see('adds 1 entry, replaces 2 and deletes 0. It stops and restarts album.');
     await checkView('plan');
     await page.locator('dialog [type=submit]').click();
+    await see('restore of files in album.0');
     await see('3 entries are back');
     await expect
       .poll(() => ['starts', 'docs/note10.html', 'docs/note2', 'docs/old/x'].map(read), WAIT)

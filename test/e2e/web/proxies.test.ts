@@ -79,6 +79,9 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a re
     await page.getByRole('link', { name: 'Volumes' }).click();
     const [saved] = await Promise.all([page.waitForEvent('download'), button('Download').click()]);
     expect([new URL(saved.url()).pathname, await saved.failure()]).toEqual(['/cluster/v1/volumes/notes.0/files', null]);
+    await page.route(/notes.0\/files/, (route) => route.fulfill({ status: 504, body: 'Gateway Time-out' }));
+    await button('Download').click();
+    await see('A proxy stopped waiting');
     await page.goBack();
   });
 

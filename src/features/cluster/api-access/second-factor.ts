@@ -18,7 +18,7 @@ const hashOf = (code: string): string => hash('sha256', normalized(code));
 
 const wrongCode = (): TaskOrgError =>
   new TaskOrgError('forbidden', 'the code is wrong or was used already', {
-    hint: "wait for the app's next code, and check that the phone and this machine have the right time",
+    hint: "wait for the app's next code, and check that the phone and this machine have the right time; or use another recovery code",
   });
 
 export const isCodeMissing = (error: unknown): boolean =>

@@ -77,7 +77,7 @@ export async function planLive(
     if (outcome !== undefined && !(outcome instanceof TaskOrgError)) return outcome;
     const cause = outcome ?? needsRestart();
     if (!hasAdded) throw cause;
-    const progress = `only ${answers.length} of the ${selected.length} paths were restored`;
+    const progress = `only ${answers.length} of the ${selected.length} paths were added${task?.spec.replication ? '' : ', which a failover may undo'}`;
     throw new TaskOrgError(cause.code, `${progress}. For ${selected[answers.length]?.path}, ${cause.message}`, {
       hint: 'repeat the restore, which adds what is still missing',
       cause,
