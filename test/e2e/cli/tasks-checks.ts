@@ -65,7 +65,9 @@ export function taskTests({ cluster, cli, ok }: TestCluster): void {
       const ofShop = async (): Promise<Record<string, unknown>[]> =>
         rows(await ok(1, 'ps', '--filter', 'job=shop', '--format', 'json'));
       expect((await ofShop()).map((t) => t.name).sort()).toEqual(['pinned', 'shop']);
-      const before = await ok(1, 'inspect', 'talk');
+      // Its machine may record its measured need at any moment.
+      const bystander = async () => ({ ...JSON.parse(await ok(1, 'inspect', 'talk'))[0], need: undefined });
+      const before = await bystander();
       const moved = await cli(1, 'migrate', '--job', 'shop', '--to', 'n3');
       expect(moved.out).toMatch(/^shop\.0: .*n3/m);
       expect(moved.out).toMatch(/^shop\.1: .*n3/m);
@@ -77,7 +79,7 @@ export function taskTests({ cluster, cli, ok }: TestCluster): void {
       });
       const nodes = new Map((await ofShop()).map((t) => [t.name, t.node]));
       expect([nodes.get('pinned'), nodes.get('shop')]).toEqual(['n2', 'n3']);
-      expect(await ok(1, 'inspect', 'talk')).toBe(before);
+      expect(await bystander()).toEqual(before);
       expect(await cli(1, 'migrate', '--job', 'shop', 'talk')).toMatchObject({ code: 2 });
       expect(await cli(1, 'migrate', '--job', 'none')).toMatchObject({ code: 1 });
       await ok(1, 'rm', '-f', 'pinned', 'shop');
