@@ -20,6 +20,7 @@ export interface OpenSnapshot {
 
 export interface Versions {
   readonly items: Version[];
+  readonly total?: number;
   readonly next?: string;
   readonly warnings: string[];
 }

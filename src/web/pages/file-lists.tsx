@@ -85,13 +85,13 @@ function Headings({ columns }: { columns: Columns }) {
 
 interface RowsProps {
   rows: Row[];
-  page?: { next?: string; warnings?: string[] };
+  page?: { next?: string; total?: number; warnings?: string[] };
   empty: string;
   /** The headings by sort key. Only a list that has them can be sorted, or shown as thumbnails. */
   columns?: Columns | undefined;
 }
 
-export function Rows({ rows, page: { next, warnings = [] } = {}, empty, columns }: RowsProps) {
+export function Rows({ rows, page: { next, total = 0, warnings = [] } = {}, empty, columns }: RowsProps) {
   const [layout, setLayout] = useParam('layout');
   const files = rows.filter(({ file }) => file.kind === 'file');
   const pictures = columns ? files.filter(({ file }) => isPicture(file)).length : 0;
@@ -110,6 +110,11 @@ export function Rows({ rows, page: { next, warnings = [] } = {}, empty, columns 
                 <input type="checkbox" checked={isGrid} onChange={() => setLayout(isGrid ? 'list' : 'grid')} />{' '}
                 Thumbnails
               </label>
+            )}
+            {total > rows.length && (
+              <small>
+                {rows.length} of {total.toLocaleString()} entries
+              </small>
             )}
           </div>
           {columns && <Headings columns={columns} />}

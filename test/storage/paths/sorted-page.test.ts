@@ -35,6 +35,12 @@ it('keeps the order across pages of any size', () => {
   );
 });
 
+it('counts the entries of all pages on each page', () => {
+  const rows = [...'abcdefg'].map((name) => row(name));
+  const first = pageOf(rows, { limit: 2 });
+  expect([first.total, pageOf(rows, { limit: 2, after: first.next }).total]).toEqual([7, 7]);
+});
+
 it('continues after an entry that is gone, and refuses the cursor of an unsorted listing', () => {
   const rows = [row('z', 'directory'), row('a')];
   expect(everyPage(rows.slice(1), { after: pageOf(rows, { limit: 1 }).next })).toEqual(['a']);

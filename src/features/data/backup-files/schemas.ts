@@ -71,6 +71,8 @@ const pageOf = <T extends TSchema>(item: T) => ({
   next: Type.Optional(Text('present if there is another page')),
 });
 
+const total = Type.Optional(Type.Integer({ description: 'with sort: the number of entries on all pages' }));
+
 const Mount = Type.Object({
   path: Type.String(),
   name: Text('as its owner knows it'),
@@ -93,11 +95,12 @@ export const Entries = Type.Object({
   mountPoints: Type.Array(MountPoint, { description: 'inner ones first' }),
   entry: Type.Optional(FileView),
   ...pageOf(FileView),
+  total,
 });
 export type Entries = Static<typeof Entries>;
 export const Differences = Type.Object(pageOf(Difference));
 export type Differences = Static<typeof Differences>;
-export const Versions = Type.Object({ ...pageOf(Version), warnings });
+export const Versions = Type.Object({ ...pageOf(Version), total, warnings });
 export type Versions = Static<typeof Versions>;
 
 export const RestorePlan = Type.Object({
