@@ -80,9 +80,15 @@ const restore = (set: string, body: object) => call<RestorePlan>('POST', v1`/vol
 /** Entries of one data set. */
 type Several = readonly [Chosen, ...Chosen[]];
 
-function nameAmong(all: Several, path: string): string {
-  const top = all.find(({ file }) => `${path}/`.startsWith(`${file.path}/`));
-  return top ? top.name + path.slice(top.file.path.length) : path.replace(/.*\//s, '');
+/** Several entries are named from their common folder on, since two folders may have the same names. */
+function nameAmong([first, ...others]: Several, path: string): string {
+  if (others.length === 0 && `${path}/`.startsWith(`${first.file.path}/`))
+    return first.name + path.slice(first.file.path.length);
+  const paths = [path, ...others.map(({ file }) => file.path)];
+  let folder = first.file.path;
+  do folder = folder.replace(/[^/]*\/?$/, '');
+  while (!paths.every((one) => one.startsWith(folder)));
+  return path.slice(folder.length);
 }
 
 const unlisted = ({ counts, items }: RestorePlan): number =>

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact';
-import { useEffect, useRef } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { MAX_SELECTED } from '#features/data/backup-files/text.ts';
 import { dateTime } from '../format.ts';
 import { Store, useStore } from '../state/store.ts';
@@ -75,6 +75,7 @@ export function Selection({ set }: { set: string }) {
 function Thumbnail({ row }: { row: Row }) {
   const ref = useRef<HTMLCanvasElement>(null);
   const url = contentPath(row, 'picture');
+  const [isMissing, setMissing] = useState(false);
   useEffect(() => {
     const canvas = ref.current as HTMLCanvasElement;
     let stop = new AbortController();
@@ -82,8 +83,10 @@ function Thumbnail({ row }: { row: Row }) {
       stop.abort();
       stop = new AbortController();
       const { signal } = stop;
-      const pixels = changes.at(-1)?.isIntersecting ? await thumbnailOf(url, row.file, signal) : undefined;
+      const isNear = changes.at(-1)?.isIntersecting;
+      const pixels = isNear ? await thumbnailOf(url, row.file, signal) : undefined;
       if (signal.aborted) return;
+      if (isNear) setMissing(pixels === undefined);
       Object.assign(canvas, { width: pixels?.width ?? 0, height: pixels?.height ?? 0 });
       if (pixels) canvas.getContext('2d')?.putImageData(pixels, 0, 0);
     };
@@ -91,7 +94,12 @@ function Thumbnail({ row }: { row: Row }) {
     observer.observe(canvas);
     return () => [observer.disconnect(), stop.abort()];
   }, [url, row.file.modifiedAt]);
-  return <canvas ref={ref} />;
+  return (
+    <>
+      <canvas ref={ref} />
+      {isMissing && <small class="no-preview">No preview</small>}
+    </>
+  );
 }
 
 /** The icon or thumbnail selects an entry that can be selected. Any other tile is all link. */

@@ -149,8 +149,11 @@ function Dialog({ title, onClose, children }: Children & { title: string; onClos
   const ref = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     const dialog = ref.current;
+    const close = (): void => dialog?.close();
     dialog?.showModal();
-    return () => dialog?.close();
+    // The browser's Back button can lead to another view of the same component, which the dialog is not about.
+    addEventListener('hashchange', close);
+    return () => [removeEventListener('hashchange', close), close()];
   }, []);
   return (
     <dialog ref={ref} aria-label={title} onClose={onClose}>

@@ -155,6 +155,7 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await open('trip', 'view=deleted');
     await tiles();
     expect(sizes.length).toBeLessThan(40);
+    await see('500 of 2,000 entries');
     const seen = new Set<string>();
     while (seen.size < all.length) {
       const shown = await tiles();
@@ -234,6 +235,30 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await page.locator('dialog [type=submit]').click();
     await see('100 entries are back');
     expect([fs.readdirSync(join(data, 'many')).length, read('starts')]).toEqual([100, 'x']);
+  });
+
+  it('marks a damaged picture, tells equal names apart in a plan, and closes the plan on Back', async () => {
+    const files = ['years/2025/a.png', 'years/2026/a.png'];
+    for (const path of files) write(path, 'damaged');
+    const backup = await backUp();
+    for (const path of files) fs.rmSync(join(data, path));
+    await backUp();
+    await page.reload();
+    for (const year of [2025, 2026]) {
+      await open(`years/${year}`, `backup=${backup}&layout=grid`);
+      await page.locator(`main li a[href*="${year}"]`).waitFor();
+      await see('No preview');
+      await tick('a.png');
+    }
+    await checkView('no-preview');
+    await page.getByLabel('Selection').getByRole('button', { name: 'Put back' }).click();
+    await expect
+      .poll(() => page.locator('dialog li bdi').allTextContents(), WAIT)
+      .toEqual(['2025/a.png', '2026/a.png']);
+    await page.goBack();
+    await page.locator('dialog').waitFor({ state: 'detached' });
+    await see('2 selected');
+    await press('Select none');
   });
 
   it('sorts, compares two versions of a text, and restores from two backups with one restart', async () => {
