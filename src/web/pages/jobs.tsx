@@ -1,15 +1,16 @@
 import { useMemo } from 'preact/hooks';
 import { buildReport, METRICS, type StrategyReport } from '#features/compute/jobs/client.ts';
 import type { JobPage, JobView, SchedulerView, ScheduleView } from '#features/compute/jobs/schemas.ts';
-import { Chart } from '../components/chart.tsx';
 import { Search } from '../components/forms.tsx';
 import { Card, Heading, Link, PrimaryLink, Stat, StateWithReason } from '../components/layout.tsx';
+import { lazy } from '../components/lazy.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
 import { ago, count, dateTime, duration, matches, NONE, percent } from '../format.ts';
 import { call } from '../state/api.ts';
 import { useList, useQuery } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
 
+const Chart = lazy(() => import('../components/chart.tsx'), 'Chart');
 const TITLES = { waitMs: 'Wait time', runMs: 'Run time', totalMs: 'Total time' };
 /** A longer one takes several requests, and is refreshed less often. */
 const LONG_QUEUE = 2000;

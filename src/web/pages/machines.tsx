@@ -9,12 +9,12 @@ import { bytes, percent } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
-import { MachineCharts } from './machine-charts.tsx';
 import { TaskList } from './tasks.tsx';
 import { lazy } from '../components/lazy.tsx';
 
 const AllowLists = lazy(() => import('../components/allow.tsx'), 'AllowLists');
 const DiskUsage = lazy(() => import('../components/disk-usage.tsx'), 'DiskUsage');
+const MachineCharts = lazy(() => import('./machine-charts.tsx'), 'MachineCharts');
 
 function Pending() {
   const query = useQuery<PendingNodes>('/v1/pending-nodes', { everyMs: 5000 });
