@@ -67,13 +67,13 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
     afterAll(() => home?.down());
 
     it('a failed update takes tag, variable, secret, bind, services and data back together', async () => {
-      const broken = { image: `${home.address}/site:2`, command: ['sh', '-c', 'printf X >/data/file; sleep 600'] };
+      const broken = { image: `${home.address}/site:2`, command: ['sh', '-c', 'printf X >/data/file; exit 3'] };
       write({
         'notes/compose.yaml': notes(broken, { added: sleeper() }),
         ...{ 'notes/www/text': 'b', 'notes/.env': 'A=2\nB=kept', 'notes/key.txt': 'K' },
       });
       expect((await home.cli('up --dry-run', 'notes')).stderr).toContain('task-org compose update --files');
-      expect(await home.cli(`${UPDATE} --wait-timeout 8s`, 'notes')).toMatchObject({
+      expect(await home.cli(UPDATE, 'notes')).toMatchObject({
         code: 1,
         stdout: expect.stringContaining('was rolled back, with the data from before: web'),
       });
