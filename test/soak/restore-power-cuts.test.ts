@@ -243,7 +243,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))(`power cuts during restores, se
     await untilInSync();
     judgeStarts();
     // If the primary died before its last backup, the other copy makes a branch of the last writes before it restores.
-    const orLastWrites = cutsPrimary && isEarly ? [[LAST_WRITES], [reasonOfRestore, LAST_WRITES]] : [];
+    const orLastWrites = cutsPrimary && isEarly ? [[LAST_WRITES], [LAST_WRITES, reasonOfRestore]] : [];
     expect(await takeBranches()).toBeOneOf(isRestored ? [[reasonOfRestore], ...orLastWrites] : [[]]);
   });
 
