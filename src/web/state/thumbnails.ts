@@ -14,6 +14,7 @@ const CONCURRENCY = 3;
 /** A tile that scrolls past sooner costs no request. */
 const SETTLE_MS = 100;
 const RETRY_MS = 2000;
+const MAX_RETRY_MS = 8000;
 /** By EXIF orientation: clockwise quarter turns, which follow the mirroring. */
 const TURNS = [0, 0, 0, 2, 2, 3, 1, 1, 3];
 const MIRRORED = [2, 4, 5, 7];
@@ -56,7 +57,7 @@ async function load(url: string, { path, sizeBytes }: FileView, signal: AbortSig
 export async function thumbnailOf(url: string, file: FileView, signal: AbortSignal): Promise<ImageData | undefined> {
   const key = `${url} ${file.modifiedAt} ${file.sizeBytes}`;
   for (let waitMs = SETTLE_MS; !cache.has(key); waitMs = Math.max(RETRY_MS, 2 * waitMs)) {
-    await sleep(waitMs);
+    await sleep(Math.min(waitMs, MAX_RETRY_MS));
     while (running.size >= CONCURRENCY && !signal.aborted) await Promise.race(running);
     if (signal.aborted) return undefined;
     const work: Promise<unknown> = load(url, file, signal)

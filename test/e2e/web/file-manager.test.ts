@@ -122,7 +122,10 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await page.goto((await cluster.cli(2, ['ui', '--print'])).stdout.trim());
     await see('album');
   });
-  afterEach(() => expect(errors.splice(0)).toEqual([]));
+  afterEach(async ({ task }) => {
+    if (task.result?.state === 'fail') console.error((await page.locator('main').textContent())?.slice(0, 20_000));
+    expect(errors.splice(0)).toEqual([]);
+  });
   afterAll(() => Promise.all([browser?.close(), cluster.dispose()]));
 
   it('finds three of 2,000 deleted photos by their thumbnails, and a client notices nothing of their return', async () => {
