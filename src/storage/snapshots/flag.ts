@@ -18,8 +18,11 @@ const FLAG = { running: 0, aborted: 1, pauseOver: 2 } as const;
 export const newFlag = (): Flag => new Int32Array(new SharedArrayBuffer(8));
 /** Whether a guard has been called since the last time that this was asked. */
 export const hasAdvanced = (flag: Flag): boolean => Atomics.exchange(flag, 1, 0) === 1;
-export const raise = (flag: Flag, why: 'aborted' | 'pauseOver'): void =>
-  void Atomics.compareExchange(flag, 0, FLAG.running, FLAG[why]);
+export function raise(flag: Flag, why: 'aborted' | 'pauseOver'): void {
+  Atomics.compareExchange(flag, 0, FLAG.running, FLAG[why]);
+  // A paced guard may be waiting.
+  Atomics.notify(flag, 0);
+}
 
 /** A guard is called between small steps of work, and throws once the flag is raised. */
 export function guardOf(flag: Flag): () => void {
