@@ -131,19 +131,12 @@ class Project {
     await until(`${this.name} acknowledges writes`, WAIT_MS, () => this.#acknowledged.length >= wanted, 200);
   }
 
-  async containers(): Promise<{ host: number; name: string }[]> {
-    const found = await Promise.all(
-      HOSTS.filter((host) => lab.isUp(host)).map(async (host) =>
-        (await lab.runningContainers(host)).map((name) => ({ host, name })),
-      ),
-    );
-    return found.flat().filter(({ name }) => name.includes(`${this.name}-app`));
-  }
-
   /** Lets the container stop, or become healthy. */
   async release(): Promise<void> {
-    for (const { host, name } of await this.containers())
-      await lab.exec(host, ['docker', 'exec', name, 'rm', '-f', '/tmp/slow', '/data/unhealthy']);
+    for (const host of HOSTS.filter((one) => lab.isUp(one)))
+      for (const name of await lab.runningContainers(host))
+        if (name.includes(`${this.name}-app`))
+          await lab.exec(host, ['docker', 'exec', name, 'rm', '-f', '/tmp/slow', '/data/unhealthy']);
   }
 
   async settle(): Promise<void> {
@@ -159,10 +152,10 @@ class Project {
   async expectOneSide(): Promise<Side> {
     await this.moreWrites();
     const expected = this.#acknowledged;
-    const containers = await this.containers();
+    const containers = await lab.findRunning(HOSTS, `${this.name}-app`);
     expect(containers).toHaveLength(1);
     const { host, name } = containers[0] ?? expect.unreachable();
-    const exec = (script: string) => lab.run(host, ['docker', 'exec', name, 'sh', '-ec', script]);
+    const exec = (script: string) => lab.runInContainer(host, name, ['sh', '-ec', script]);
     for (const script of ['md5sum </bind/large | cmp - /bind/sum; cat /bind/rows', 'cat /data/rows']) {
       const rows = new Set((await exec(script)).split('\n'));
       expect(expected.filter((n) => !rows.has(n))).toEqual([]);

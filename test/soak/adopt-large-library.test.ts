@@ -83,13 +83,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
       const wanted = acknowledged().length + 2;
       await until('writes are acknowledged', WAIT_MS, () => acknowledged().length >= wanted, 200);
       const rows = acknowledged();
-      const running = [];
-      for (const host of HOSTS.filter((one) => lab.isUp(one)))
-        for (const name of await lab.runningContainers(host)) running.push({ host, name });
+      const running = await lab.findRunning(HOSTS, '');
       expect(running).toHaveLength(1);
       const { host, name } = running[0] ?? expect.unreachable();
-      expect(await lab.run(host, ['docker', 'exec', name, 'sh', '-ec', SUMS, '/library'])).toBe(sums);
-      const found = new Set((await lab.run(host, ['docker', 'exec', name, 'cat', '/library/rows'])).split('\n'));
+      expect(await lab.runInContainer(host, name, ['sh', '-ec', SUMS, '/library'])).toBe(sums);
+      const found = new Set((await lab.runInContainer(host, name, ['cat', '/library/rows'])).split('\n'));
       expect(rows.filter((row) => !found.has(row))).toEqual([]);
       return { host, name };
     }

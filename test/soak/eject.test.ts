@@ -209,10 +209,9 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       );
       const found = new Set(stdout.split('\n').map(Number));
       expect(expected.filter((n) => !found.has(n))).toEqual([]);
-      const names = (await Promise.all(HOSTS.map((host) => lab.runningContainers(host)))).flat();
-      const databases = names.filter((name) => name.includes('shop-db'));
+      const databases = await lab.findRunning(HOSTS, 'shop-db');
       expect(databases).toHaveLength(1);
-      return databases[0]?.startsWith('taskorg-') ? 'cluster' : 'docker';
+      return databases[0]?.name.startsWith('taskorg-') ? 'cluster' : 'docker';
     }
 
     /** Starts eject, and resolves once it has printed `text`. */

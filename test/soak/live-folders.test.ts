@@ -84,7 +84,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
   });
 
   it('holds a write back while the container is frozen', async () => {
-    const host = (await lab.runningContainers(2)).some((name) => name.includes('papers-app')) ? 2 : 3;
+    const { host } = (await lab.findRunning([2, 3], 'papers-app'))[0] ?? expect.unreachable();
     const docker = (words: string) => app.script(host, `docker ${words} $(docker ps -qf name=papers-app)`, '/');
     await docker('pause');
     const write = sh('echo x >outbox/.held').then(() => 'written');
@@ -97,7 +97,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
   });
 
   it('keeps a closed file through a power cut of the task, and of the folder', async () => {
-    const host = (await lab.runningContainers(2)).some((name) => name.includes('papers-app')) ? 2 : 3;
+    const { host } = (await lab.findRunning([2, 3], 'papers-app'))[0] ?? expect.unreachable();
     await eventually('task-org volume ls | grep "in sync 2/2"');
     await sh('echo last >outbox/last');
     cluster.fleet.setReachable([host], false);
