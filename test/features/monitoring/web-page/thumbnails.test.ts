@@ -1,18 +1,21 @@
 import { expect, test, vi } from 'vitest';
-import { request, sleep } from '#web/state/api.ts';
-import { thumbnailOf } from '#web/state/thumbnails.ts';
 
-vi.mock('#web/state/api.ts', () => ({ ApiError: class {}, request: vi.fn(), sleep: vi.fn() }));
+const { request, sleep } = vi.hoisted(() => ({ request: vi.fn(), sleep: vi.fn() }));
+vi.mock('#web/state/api.ts', () => ({ ApiError: class {}, request, sleep }));
+
+// A static import would bring the browser's types into the type check of all other code.
+const { thumbnailOf } = await vi.importActual<{
+  thumbnailOf(url: string, file: object, signal: AbortSignal): Promise<unknown>;
+}>('#web/state/thumbnails.ts');
 
 test('a thumbnail is requested again at most eight seconds after each failure, until its tile is gone', async () => {
   const tile = new AbortController();
-  let failures = 0;
-  vi.mocked(request).mockImplementation(async () => {
-    if (++failures === 5) tile.abort();
+  request.mockImplementation(async () => {
+    if (request.mock.calls.length === 5) tile.abort();
     throw new TypeError('the peer is away');
   });
-  const file = { path: 'a.png', sizeBytes: 100, modifiedAt: 1 } as Parameters<typeof thumbnailOf>[1];
+  const file = { path: 'a.png', sizeBytes: 100, modifiedAt: 1 };
   expect(await thumbnailOf('/content?path=a.png', file, tile.signal)).toBeUndefined();
-  expect(vi.mocked(sleep).mock.calls.flat()).toEqual([100, 2000, 4000, 8000, 8000, 8000]);
-  expect(failures).toBe(5);
+  expect(sleep.mock.calls.flat()).toEqual([100, 2000, 4000, 8000, 8000, 8000]);
+  expect(request).toHaveBeenCalledTimes(5);
 });
