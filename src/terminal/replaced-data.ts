@@ -34,8 +34,11 @@ export interface RestoreOptions {
   readonly yes?: boolean | undefined;
   /** Stop after the plan. */
   readonly dryRun?: boolean | undefined;
-  /** Called as soon as the data is switched, before the tasks have started on it. By default `printReplaced`. */
-  readonly report?: (replaced: ReplacedData, stack?: Stack) => void;
+  /**
+   * Called as soon as the data is switched, before the tasks have started on it. By default `printReplaced`. Returns the line that
+   * must end the output, if there is one.
+   */
+  readonly report?: (replaced: ReplacedData, stack?: Stack) => string | undefined;
 }
 
 /** Says nothing if a cost is unknown, as to a peer of an earlier release. The restore itself reports any obstacle. */
@@ -55,31 +58,50 @@ export async function noteCost(
 export const stateBefore = (warnings: readonly string[] = []): string =>
   warnings.length === 0 ? 'state before' : 'last backup before';
 
-export function noteUndo(
-  { items, warnings = [] }: ReplacedData,
+function undoLine(
+  { items, warnings }: ReplacedData,
   stack?: Stack,
-  commandLine = restoreCommandLine,
-): void {
-  printWarnings(warnings);
+  commandLine = olderCommandLine,
+): string | undefined {
   const undo = undoCommand(items, stack, commandLine);
-  if (undo !== undefined) note(`back to the ${stateBefore(warnings)}: ${undo}`);
+  return undo && `back to the ${stateBefore(warnings)}: ${undo}`;
 }
 
-export function printReplaced(replaced: ReplacedData, stack?: Stack): void {
+export function noteUndo(replaced: ReplacedData, stack?: Stack, commandLine = restoreCommandLine): void {
+  printWarnings(replaced.warnings ?? []);
+  const line = undoLine(replaced, stack, commandLine);
+  if (line !== undefined) note(line);
+}
+
+/** Returns the line with the command that undoes the restore. Scripts of the older commands expect it as the last line. */
+export function printReplaced(replaced: ReplacedData, stack?: Stack): string | undefined {
   for (const { set, backup } of replaced.items) print(`${set} ${shortId(backup)}`);
   noteUndo(replaced, stack, olderCommandLine);
+  return undoLine(replaced, stack);
 }
 
-/** Shows the progress until the replicas have started on their new data. Returns false, after saying so, if one has not. */
-export async function awaitData(client: ApiClient, items: readonly { readonly set: string }[]): Promise<boolean> {
+/**
+ * Shows the progress until the replicas have started on their new data. Returns false, after saying so, if one has not.
+ * `lastLine` has been printed already, so that Ctrl-C cannot lose it. It is repeated if any line follows it.
+ */
+export async function awaitData(
+  client: ApiClient,
+  items: readonly { readonly set: string }[],
+  lastLine?: string,
+): Promise<boolean> {
   const read = (name: string) =>
     getWithRetry<TaskView>(client, `/v1/tasks/${encodeURIComponent(name)}`, Infinity, undefined).catch(ignoreNotFound);
-  const tell = (text: string): void => note(escapeLine(text));
+  let hasPrinted = false;
+  const tell = (text: string): void => {
+    hasPrinted = true;
+    note(escapeLine(text));
+  };
   const notStarted = await untilStartedOnData(
     read,
     items.map(({ set }) => set),
     tell,
   );
   notStarted.forEach(tell);
+  if (hasPrinted && lastLine !== undefined) note(lastLine);
   return notStarted.length === 0;
 }

@@ -98,6 +98,6 @@ export async function restorePath(
   const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
   const put = async () =>
     json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive()));
-  report(plan ? await post(false) : ((await put()) as ReplacedData));
-  await awaitData(client, [{ set }]);
+  const lastLine = report(plan ? await post(false) : ((await put()) as ReplacedData));
+  await awaitData(client, [{ set }], lastLine);
 }

@@ -32,8 +32,18 @@ export async function restoreTasks(
   const plan = await showPlan(client, source, request);
   if (request.dryRun) return;
   await confirm('Go on?', request.yes);
-  await carryOut(client, source, request, features, plan);
-  await awaitData(client, plan.sets);
+  const { stack, report = printReplaced } = request;
+  let switched: ReplacedData = { items: [] };
+  let lastLine: string | undefined;
+  try {
+    await carryOut(client, source, request, features, plan, (done) => (switched = done));
+  } finally {
+    lastLine = report(
+      switched,
+      stack !== undefined && switched.items.length > 0 ? await stackSets(client, stack) : undefined,
+    );
+  }
+  await awaitData(client, plan.sets, lastLine);
 }
 
 async function carryOut(
@@ -42,12 +52,12 @@ async function carryOut(
   request: TasksRequest,
   features: FeatureRestores,
   plan: Plan,
+  onSwitched: (replaced: ReplacedData) => void,
 ): Promise<void> {
-  const { stack, skipImage: skipImages, stagingDir, report = printReplaced } = request;
+  const { stack, skipImage: skipImages, stagingDir } = request;
   const progress = showProgress(false);
-  let switched: ReplacedData = { items: [] };
   const beforeChanges = async (): Promise<void> => {
-    if (plan.sets.length > 0) switched = await switchData(client, source, plan, stack, progress);
+    if (plan.sets.length > 0) onSwitched(await switchData(client, source, plan, stack, progress));
   };
   try {
     if (plan.missing.length === 0) return await beforeChanges();
@@ -68,7 +78,6 @@ async function carryOut(
       });
   } finally {
     progress.end();
-    report(switched, stack !== undefined && switched.items.length > 0 ? await stackSets(client, stack) : undefined);
   }
 }
 

@@ -22,6 +22,7 @@ export const optionsOf = ({ yes, dryRun }: Flags): RestoreOptions => ({
     const undo = undoCommand(items, stack, restoreCommandLine);
     if (undo !== undefined) note(`To undo it, go back to the ${stateBefore(warnings)}: ${undo}`);
     else if (items.length > 0) note('No other data was set aside, so there is nothing to undo.');
+    return undefined;
   },
 });
 

@@ -10,16 +10,18 @@ import { awaitData, noteCost, type RestoreOptions, stateBefore } from '#terminal
 import { backupAt, backupById, type Moment } from './select.ts';
 import { restoreStack } from './stack.ts';
 
-function printRestored(id: string, done: RestoreView): void {
+/** Returns the line with the command that undoes the restore. */
+function printRestored(id: string, done: RestoreView): string | undefined {
   print(`${id} ${shortId(done.backup)}`);
   printWarnings(done.warnings ?? []);
-  if (done.former === null) return;
+  if (done.former === null) return undefined;
   const [before, former] = [stateBefore(done.warnings), shortId(done.former)];
-  note(
+  const line =
     done.into === undefined
       ? `the ${before} is branch ${former}; back to it: task-org volume promote ${id} ${former}`
-      : `its volumes are in ${done.into}; back to the ${before}: task-org backup restore ${done.into} ${former}`,
-  );
+      : `its volumes are in ${done.into}; back to the ${before}: task-org backup restore ${done.into} ${former}`;
+  note(line);
+  return line;
 }
 
 /** Restores a task from a backup or branch, after explaining the consequences and asking for confirmation. */
@@ -44,9 +46,8 @@ export async function restoreFrom(
   await confirm('Go on?', yes);
   const done = await client.json<RestoreView>('POST', `${path}/restore`, { backup: chosen.id, stop: true });
   const { former, warnings = [], into: set = id } = done;
-  if (report === undefined) printRestored(id, done);
-  else report({ items: [{ set, backup: done.backup, ...(former !== null && { former }) }], warnings });
-  await awaitData(client, [{ set }]);
+  const items = [{ set, backup: done.backup, ...(former !== null && { former }) }];
+  await awaitData(client, items, report === undefined ? printRestored(id, done) : report({ items, warnings }));
 }
 
 export function restoreCommand(backup: Command): void {

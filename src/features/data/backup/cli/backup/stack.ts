@@ -87,6 +87,6 @@ export async function restoreStack(
   await confirm('Go on?', yes);
   const backups = chosen.map(({ set, id }) => ({ set, backup: id }));
   const done = await client.json<ReplacedData>('POST', route(stack, 'restore'), { backups });
-  report(done, { name: stack, sets: items.map(({ id }) => id) });
-  await awaitData(client, done.items);
+  const lastLine = report(done, { name: stack, sets: items.map(({ id }) => id) });
+  await awaitData(client, done.items, lastLine);
 }
