@@ -43,9 +43,10 @@ const SERVER_CONTRACTS = ['test/contract/{runtime-docker,image-store,object-stor
 /** Clusters on lab hosts or in a browser. These files are the longest, so they start first. Each lab needs its own prefix. */
 const HOSTS = ['test/e2e/{hosts,web}/*.test.ts'];
 
-/** These come next. Vitest orders files by size, and would leave the last of them running beside an idle processor. */
+/** These come next, with a processor each: they take long, or fail over with the default timeouts. */
 const LONG = [
-  'test/e2e/{network-api,cli/basics,data/commands,data/export,data/mounts,data/moves,data/replace-data}.test.ts',
+  'test/e2e/{cli/readme,faults/agent,faults/maintenance}.test.ts',
+  'test/e2e/data/{commands,export,moves,replace-data,restore-in-place}.test.ts',
   'test/e2e/upgrade/{features,replication,rolling}.test.ts',
 ];
 
@@ -84,6 +85,8 @@ export const E2E_IN_SOAK = [
   'hosts/site-upgrade',
   // hosts/tutorial adopts, updates, restores a file and ejects. The unit tests of adopt, stack-updates, long-operations and backup-files.
   'hosts/{compose-update,old-habits}',
+  // The unit tests of git read real repositories over SSH and HTTPS. hosts/tutorial updates a stack.
+  'hosts/git',
   // The unit tests of live-folders, key-rotation and bug-reports.
   'data/{live-folders,rotate-keys}',
   'cli/doctor-bundle',
@@ -161,6 +164,9 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 /** Node loads the source itself and caches the compiled code, which is faster than Vite. Modules cannot be mocked. */
 const WITHOUT_VITE: Options = { deps: {}, experimental: { viteModuleRunner: false, nodeLoader: false } };
 
+/** The other clusters and the slow unit tests. The soak's versions of them are heavier, so there they get a processor each. */
+const LIGHT_GROUP = isSoak ? 4 : 5;
+
 /** The files of one group run side by side, in the order of their projects' names, and the groups one after another.
  * `extends` would load this file again for each. */
 const project = (name: string, groupOrder: number, options: Options): TestProjectInlineConfiguration => ({
@@ -169,8 +175,8 @@ const project = (name: string, groupOrder: number, options: Options): TestProjec
   test: {
     name,
     sequence: { groupOrder },
-    // Unit tests often wait for the disk or a timer, and assert no real time.
-    maxWorkers: availableParallelism() + (groupOrder === 0 ? 1 : 0),
+    // The files of these two groups often wait for the disk or a timer, and assert no real time.
+    maxWorkers: availableParallelism() + (groupOrder === 0 || groupOrder === 5 ? 1 : 0),
     pool: 'forks',
     setupFiles: ['config/tooling/vitest.setup.ts'],
     // These only end a test that hangs, so they leave room for a machine that is several times slower.
@@ -216,14 +222,14 @@ export const PROJECTS = [
   project('e2e alone', ALONE_GROUP, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
   project('e2e hosts', 4, { include: HOSTS, exclude: [HOME], ...WITHOUT_VITE }),
   project('e2e long', 4, { include: LONG, ...WITHOUT_VITE }),
-  project('e2e mocks', 4, { include: WITH_SPIES }),
-  project('e2e peers', 4, {
+  project('e2e mocks', LIGHT_GROUP, { include: WITH_SPIES }),
+  project('e2e peers', LIGHT_GROUP, {
     include: ['test/e2e/**/*.test.ts'],
     exclude: [...HOSTS, ...LONG, ...QUICK_CLUSTERS, ...WITH_SPIES],
     ...WITHOUT_VITE,
   }),
-  ...unitProjects('e2e units', 4, slowUnits),
-  project('soak', 5, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
+  ...unitProjects('e2e units', LIGHT_GROUP, slowUnits),
+  project('soak', 6, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
 ];
 
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.

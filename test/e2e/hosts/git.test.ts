@@ -10,12 +10,11 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { REGISTRY_NEEDS } from '#test/fixtures/registry.ts';
 import { shopProject, shopVersions } from '#test/fixtures/shop-versions.ts';
 
-// A repository has a shop with PostgreSQL, and some web sites. A client outside the cluster writes to the shop throughout, and
-// the data is judged by its record. The tests build on each other. The soak has ten stacks, and repeats the story over HTTPS.
+// A repository has a shop with PostgreSQL, and nine web sites. A client outside the cluster writes to the shop throughout, and
+// the data is judged by its record. The tests build on each other.
 
 const WAIT = { timeout: 240_000, interval: 200 };
-const isSoak = !lacks('soak');
-const SITES = Array.from({ length: isSoak ? 9 : 2 }, (_, i) => `site${i + 1}`);
+const SITES = Array.from({ length: 9 }, (_, i) => `site${i + 1}`);
 
 describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REGISTRY_NEEDS, ...GIT_NEEDS))(
   'following git',
@@ -91,7 +90,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       expect(await home.get(8101, 'text')).toBe('first');
     });
 
-    describe.each(isSoak ? ['SSH', 'HTTPS'] : ['SSH'])('over %s', (protocol) => {
+    describe.each(['SSH', 'HTTPS'])('over %s', (protocol) => {
       it('a push updates one stack, and restarts no other', async () => {
         if (protocol === 'HTTPS') {
           const { url, command, flags } = home.server.https(home.lab.address(home.outside), 8443);
@@ -138,7 +137,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
         await expectEveryRow();
         expect(await updates()).toBe(count + 1);
         expect((await home.must('audit')).split(`commit ${id.slice(0, 12)}`)).toHaveLength(2);
-        if (isSoak) await home.powerOn(master);
+        await home.powerOn(master);
       });
     });
   },
