@@ -25,7 +25,7 @@ const estimateOf = (file: string): number => estimateSeconds(file, read(file) ??
 /** Every test file of the soak, from Vitest's configuration. */
 async function allFiles(saved: Durations): Promise<TimedFile[]> {
   process.env.TASKORG_TEST_SOAK = '1';
-  const { ALONE_GROUP, PROJECTS } = await import('./vitest.config.ts');
+  const { GROUP, PROJECTS } = await import('./vitest.config.ts');
   return PROJECTS.flatMap(({ test: { include = [], exclude = [], sequence } = {} }) => {
     const group = sequence?.groupOrder ?? 0;
     const excluded = new Set(globSync(exclude));
@@ -35,7 +35,7 @@ async function allFiles(saved: Durations): Promise<TimedFile[]> {
         file,
         seconds: saved[file] ?? estimateOf(file),
         group,
-        workers: group === ALONE_GROUP ? 1 : 2,
+        workers: group === GROUP.alone ? 1 : 2,
       }));
   });
 }

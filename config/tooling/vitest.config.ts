@@ -12,13 +12,18 @@ const ROOT = new URL('../..', import.meta.url).pathname;
 /** The one cluster of `npm test`, with a real failover. */
 const QUICK_CLUSTERS = ['test/e2e/recovery/ledger.test.ts'];
 
-/** Unit tests that write much data, simulate for long or start large programs. `npm run test:e2e` runs them, after its clusters. */
-const SLOW_UNITS = [
-  'adapters/level/level-store',
-  'adapters/libp2p/mdns-library',
+/** Long simulations. They only compute, so `npm run test:e2e` runs them on the processor that HOME leaves idle. */
+const SIMULATIONS = [
   'chaos/sim/{campaign,nat,overload,slow-disks,volumes,whole-home}',
   'cli/simulate',
   'features/compute/{chains,strategies}/simulated',
+  'features/compute/jobs/simulation',
+].map((name) => `test/${name}.test.ts`);
+
+/** Unit tests that write much data or start large programs. `npm run test:e2e` runs them, after its clusters. */
+const SLOW_UNITS = [
+  'adapters/level/level-store',
+  'adapters/libp2p/mdns-library',
   'features/data/backup/{large-standby,large-volumes,restore-in-place,rolled-back,rot,system-calls}',
   'features/network/https-domains/issuer',
   'storage/paths/paths',
@@ -27,7 +32,6 @@ const SLOW_UNITS = [
   'features/data/export/repository/safety',
   'features/applications/host-access/share-mounts',
   'features/compute/job-files/large-files',
-  'features/compute/jobs/simulation',
   'features/network/service-network/fixed-addresses',
   'fuzz/fuzz',
   'rewording',
@@ -65,7 +69,6 @@ const HOME = 'test/e2e/hosts/whole-home.test.ts';
 
 /** These start an engine outside a lab, or inspect the machine's namespaces and disks: they run one at a time. */
 const ALONE = [
-  HOME,
   'test/adapters/docker/container-{layer,memory}.test.ts',
   'test/contract/image-store.test.ts',
   'test/integration/*.test.ts',
@@ -92,18 +95,20 @@ export const E2E_IN_SOAK = [
   'cli/doctor-bundle',
   // chains.test.ts, and the simulator's tests of chains and strategies.
   'use-cases',
-  // cli/compose, cli/compose-commands, data/commands, and the unit tests of compose.
+  // cli/compose, data/commands, hosts/compose-failover, and the unit tests of compose.
   'hosts/compose-differential',
-  'cli/compose-{files,three-peers}',
-  // faults/agent, faults/names, and the unit tests of the store and of joining.
+  'cli/compose-{commands,files,three-peers}',
+  // faults/agent, and the unit tests of the store and of joining.
   'faults/{cloned-disk,records,start}',
+  // cli/readme and hosts/compose-failover follow a task through a power cut by its port and its name. The unit tests of sidecar.
+  'faults/names',
   // web/page
   'web/{daily-use,editor,file-manager,files,views}',
   // data/secrets and upgrade/rolling restore an export into a new cluster. The unit tests of export.
   'data/{export,export-images,export-project-files,export-strategies,rehearse}',
-  // data/commands restores, imports, regroups and rolls back data under faults. data/moves, data/mounts, hosts/compose-failover,
-  // and the unit tests of backup, project-volumes and rolling-updates.
-  'data/{drill,moving-in,preemption,regrouping,replace-data,rollout,verbs}',
+  // data/commands restores, imports, regroups and rolls back data under faults. cli/basics and faults/maintenance move tasks.
+  // hosts/compose-failover, and the unit tests of backup, project-volumes and rolling-updates.
+  'data/{drill,mounts,moves,moving-in,preemption,regrouping,replace-data,rollout,verbs}',
   // data/offsite, and the unit tests of export.
   'data/offsite-only',
   // data/restore-in-place and data/offsite-restore restore paths. The unit tests of storage/paths.
@@ -115,8 +120,7 @@ export const E2E_IN_SOAK = [
   // cli/basics, cli/defaults, the contracts of the runtimes, and the unit tests of core/reconcile and the terminal.
   'cli/terminal',
   'faults/tasks',
-  // cli/readme and recovery/ledger fail over from a backup. data/moves, data/offsite-restore, data/code, and the unit tests of
-  // backup and offsite.
+  // cli/readme and recovery/ledger fail over from a backup. data/offsite-restore, data/code, and the unit tests of backup and offsite.
   'data/{damaged-chunks,offsite,revive,stack-backups}',
   // web/page has a strategy that falls back; faults/maintenance has a join and passes on a vote. The simulator's tests of both.
   'cli/strategies',
@@ -142,7 +146,9 @@ const SOAK_ALONE = [
 const isSoak = process.env.TASKORG_TEST_SOAK === '1';
 const inSoak = (files: string[]): string[] => (isSoak ? files : []);
 
-const others = new Set(globSync([...TIMED, ...ALONE, ...SOAK, 'test/{contract,e2e}/**/*.test.ts'], { cwd: ROOT }));
+const others = new Set(
+  globSync([...SIMULATIONS, ...TIMED, ...ALONE, ...SOAK, 'test/{contract,e2e}/**/*.test.ts'], { cwd: ROOT }),
+);
 const slowUnits = globSync(SLOW_UNITS, { cwd: ROOT });
 const quickUnits = globSync('test/**/*.test.ts', { cwd: ROOT }).filter(
   (file) => !others.has(file) && !slowUnits.includes(file),
@@ -164,8 +170,11 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 /** Node loads the source itself and caches the compiled code, which is faster than Vite. Modules cannot be mocked. */
 const WITHOUT_VITE: Options = { deps: {}, experimental: { viteModuleRunner: false, nodeLoader: false } };
 
+/** The groups of files, in the order in which they run. */
+export const GROUP = { units: 0, processes: 1, timed: 2, alone: 3, home: 4, heavy: 5, light: 6, soak: 7 };
+
 /** The other clusters and the slow unit tests. The soak's versions of them are heavier, so there they get a processor each. */
-const LIGHT_GROUP = isSoak ? 4 : 5;
+const LIGHT_GROUP = isSoak ? GROUP.heavy : GROUP.light;
 
 /** The files of one group run side by side, in the order of their projects' names, and the groups one after another.
  * `extends` would load this file again for each. */
@@ -176,7 +185,7 @@ const project = (name: string, groupOrder: number, options: Options): TestProjec
     name,
     sequence: { groupOrder },
     // The files of these two groups often wait for the disk or a timer, and assert no real time.
-    maxWorkers: availableParallelism() + (groupOrder === 0 || groupOrder === 5 ? 1 : 0),
+    maxWorkers: availableParallelism() + (groupOrder === GROUP.units || groupOrder === GROUP.light ? 1 : 0),
     pool: 'forks',
     setupFiles: ['config/tooling/vitest.setup.ts'],
     // These only end a test that hangs, so they leave room for a machine that is several times slower.
@@ -209,19 +218,18 @@ const unitProjects = (name: string, groupOrder: number, files: string[]): TestPr
   }),
 ];
 
-/** The group whose files run one at a time. */
-export const ALONE_GROUP = 3;
-
 export const PROJECTS = [
-  ...unitProjects('quick', 0, quickUnits),
-  project('quick processes', 1, {
+  ...unitProjects('quick', GROUP.units, quickUnits),
+  project('quick processes', GROUP.processes, {
     include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
     exclude: SERVER_CONTRACTS,
   }),
-  project('e2e timed', 2, { include: TIMED, exclude: ALONE }),
-  project('e2e alone', ALONE_GROUP, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
-  project('e2e hosts', 4, { include: HOSTS, exclude: [HOME], ...WITHOUT_VITE }),
-  project('e2e long', 4, { include: LONG, ...WITHOUT_VITE }),
+  project('e2e timed', GROUP.timed, { include: TIMED, exclude: ALONE }),
+  project('e2e alone', GROUP.alone, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
+  project('e2e home', GROUP.home, { include: [HOME], ...WITHOUT_VITE }),
+  ...unitProjects('e2e simulations', GROUP.home, globSync(SIMULATIONS, { cwd: ROOT })),
+  project('e2e hosts', GROUP.heavy, { include: HOSTS, exclude: [HOME], ...WITHOUT_VITE }),
+  project('e2e long', GROUP.heavy, { include: LONG, ...WITHOUT_VITE }),
   project('e2e mocks', LIGHT_GROUP, { include: WITH_SPIES }),
   project('e2e peers', LIGHT_GROUP, {
     include: ['test/e2e/**/*.test.ts'],
@@ -229,7 +237,7 @@ export const PROJECTS = [
     ...WITHOUT_VITE,
   }),
   ...unitProjects('e2e units', LIGHT_GROUP, slowUnits),
-  project('soak', 6, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
+  project('soak', GROUP.soak, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
 ];
 
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.
