@@ -75,7 +75,7 @@ const ALONE = [
 ];
 
 /** End-to-end files that only the soak runs, to keep CI short. Each group names what CI has instead. */
-export const E2E_IN_SOAK = [
+const E2E_IN_SOAK = [
   // hosts/compose-failover fails over a replicated volume.
   'hosts/replication',
   'data/replication{,-damage,-memory}',
@@ -86,9 +86,10 @@ export const E2E_IN_SOAK = [
   // upgrade/rolling upgrades real peers. upgrade/state-machine and model/released check the records and messages of each release.
   'upgrade/{features,replication}',
   'hosts/site-upgrade',
-  // hosts/tutorial adopts, updates, restores a file and ejects. The unit tests of adopt, stack-updates, long-operations and backup-files.
-  'hosts/{compose-update,old-habits}',
-  // The unit tests of git read real repositories over SSH and HTTPS. hosts/tutorial updates a stack.
+  // hosts/compose-failover adopts, and data/restore-verb restores files. The unit tests of adopt, stack-updates, long-operations and
+  // backup-files.
+  'hosts/{compose-update,old-habits,tutorial}',
+  // The unit tests of git read real repositories over SSH and HTTPS, and deploy to modelled machines.
   'hosts/git',
   // The unit tests of live-folders, key-rotation and bug-reports.
   'data/{live-folders,rotate-keys}',
@@ -134,6 +135,16 @@ export const E2E_IN_SOAK = [
   // CI runs the demo, and builds the static lists of features with every test.
   'cli/{demo,new-feature}',
 ].map((name) => `test/e2e/${name}.test.ts`);
+
+const UNITS_IN_SOAK = [
+  // hosts/compose-failover gets a certificate from the same CA.
+  'test/features/network/https-domains/issuer.test.ts',
+  // backup/large-standby and snapshots/update-cost.
+  'test/features/data/backup/large-volumes.test.ts',
+];
+
+/** The files outside `test/soak/` that only the soak runs. */
+export const IN_SOAK = [...E2E_IN_SOAK, ...UNITS_IN_SOAK];
 
 /** Long runs, only with TASKORG_TEST_SOAK=1. Most wait for lab hosts, so two run at a time; each lab needs its own prefix. */
 const SOAK = ['test/soak/**/*.test.ts'];
@@ -202,7 +213,7 @@ const project = (name: string, groupOrder: number, options: Options): TestProjec
       },
     },
     ...options,
-    exclude: [...(options.exclude ?? []), ...(isSoak ? [] : E2E_IN_SOAK)],
+    exclude: [...(options.exclude ?? []), ...(isSoak ? [] : IN_SOAK)],
   },
 });
 

@@ -106,55 +106,59 @@ test.skipIf(lacks('program:sqlite3'))("SQLite's main file is restored only toget
   expect(await ok(`${restore} --dry-run`)).toContain('It stops and restarts notes');
 });
 
-test('a task and a stack come back from a backup, a branch and an export, and run when the command returns', async () => {
-  const stack = new ProcessStack('shop', new ApiClient({ host: apiSocket(cluster.dataDir(2)) }));
-  await stack.up({ app: 'a', db: 'b' });
-  const add = (name: string) => Promise.all([ok(`exec shop-app touch a/${name}`), ok(`exec shop-db touch b/${name}`)]);
-  const names = async (): Promise<string[]> => {
-    // `exec` fails unless the service runs.
-    const lists = [await ok('exec shop-app ls a'), await ok('exec shop-db ls b')];
-    return lists.map((list) =>
-      list
-        .split('\n')
-        .filter((name) => name !== 'log')
-        .join(' ')
-        .trim(),
-    );
-  };
-  const undo = (output: string) => ok(`${/To undo it.*: task-org (restore .*)/.exec(output)?.[1]} -y`);
-  const from = `--from ${cluster.dir}/export --key-file ${cluster.dir}/key`;
-  await add('1');
-  await ok('backup now --stack shop');
-  await ok(`backup export --all --to ${cluster.dir}/export --key-file ${cluster.dir}/key`);
-  const at = new Date().toISOString();
-  await add('2');
+test.skipIf(lacks('soak'))(
+  'a task and a stack come back from a backup, a branch and an export, and run when the command returns',
+  async () => {
+    const stack = new ProcessStack('shop', new ApiClient({ host: apiSocket(cluster.dataDir(2)) }));
+    await stack.up({ app: 'a', db: 'b' });
+    const add = (name: string) =>
+      Promise.all([ok(`exec shop-app touch a/${name}`), ok(`exec shop-db touch b/${name}`)]);
+    const names = async (): Promise<string[]> => {
+      // `exec` fails unless the service runs.
+      const lists = [await ok('exec shop-app ls a'), await ok('exec shop-db ls b')];
+      return lists.map((list) =>
+        list
+          .split('\n')
+          .filter((name) => name !== 'log')
+          .join(' ')
+          .trim(),
+      );
+    };
+    const undo = (output: string) => ok(`${/To undo it.*: task-org (restore .*)/.exec(output)?.[1]} -y`);
+    const from = `--from ${cluster.dir}/export --key-file ${cluster.dir}/key`;
+    await add('1');
+    await ok('backup now --stack shop');
+    await ok(`backup export --all --to ${cluster.dir}/export --key-file ${cluster.dir}/key`);
+    const at = new Date().toISOString();
+    await add('2');
 
-  expect(await ok('restore')).toMatch(/^shop-db +shop +\d+ .* \/b$/m);
-  expect(await ok('restore shop')).toMatch(/shop-app\.0 .*manual.*shop-db\.0 .*restore --stack shop --at WHEN/s);
-  expect(await ok(`restore shop ${from}`)).toMatch(/^SNAPSHOT .*Nothing was changed/s);
-  for (const source of ['', ` ${from}`]) {
-    expect(await run(`restore shop -y${source}`)).toMatchObject({ code: 2 });
-    expect(await ok(`restore shop --at ${at} --dry-run -y${source}`)).toContain('shop-db.0 continues from');
-  }
-  expect((await run('restore db')).stderr).toContain('you may mean the task shop-db');
-  expect((await run('restore shop --at 9d -y')).stderr).toContain('restore --stack shop --offsite');
-  expect((await run(`restore shop-db:/b --at now -y ${from}`)).stderr).toContain('add --delete');
-  expect(await names()).toEqual(['1 2', '1 2']);
+    expect(await ok('restore')).toMatch(/^shop-db +shop +\d+ .* \/b$/m);
+    expect(await ok('restore shop')).toMatch(/shop-app\.0 .*manual.*shop-db\.0 .*restore --stack shop --at WHEN/s);
+    expect(await ok(`restore shop ${from}`)).toMatch(/^SNAPSHOT .*Nothing was changed/s);
+    for (const source of ['', ` ${from}`]) {
+      expect(await run(`restore shop -y${source}`)).toMatchObject({ code: 2 });
+      expect(await ok(`restore shop --at ${at} --dry-run -y${source}`)).toContain('shop-db.0 continues from');
+    }
+    expect((await run('restore db')).stderr).toContain('you may mean the task shop-db');
+    expect((await run('restore shop --at 9d -y')).stderr).toContain('restore --stack shop --offsite');
+    expect((await run(`restore shop-db:/b --at now -y ${from}`)).stderr).toContain('add --delete');
+    expect(await names()).toEqual(['1 2', '1 2']);
 
-  const ofStack = await ok(`restore shop --at ${at} -y`);
-  expect(await names()).toEqual(['1', '1']);
-  await undo(ofStack);
-  expect(await names()).toEqual(['1 2', '1 2']);
-  const ofTask = await ok(`restore shop-db --at now -y ${from}`);
-  expect(await names()).toEqual(['1 2', '1']);
-  await undo(ofTask);
-  expect(await names()).toEqual(['1 2', '1 2']);
+    const ofStack = await ok(`restore shop --at ${at} -y`);
+    expect(await names()).toEqual(['1', '1']);
+    await undo(ofStack);
+    expect(await names()).toEqual(['1 2', '1 2']);
+    const ofTask = await ok(`restore shop-db --at now -y ${from}`);
+    expect(await names()).toEqual(['1 2', '1']);
+    await undo(ofTask);
+    expect(await names()).toEqual(['1 2', '1 2']);
 
-  await stack.client.json('DELETE', '/v1/stacks/shop');
-  expect((await run('restore shop-db:/b/1 -y')).stderr).toContain('run task-org up first');
-  expect(await ok(`restore shop --at now -y ${from}`)).toContain('shop runs on the restored data');
-  expect(await names()).toEqual(['1', '1']);
-});
+    await stack.client.json('DELETE', '/v1/stacks/shop');
+    expect((await run('restore shop-db:/b/1 -y')).stderr).toContain('run task-org up first');
+    expect(await ok(`restore shop --at now -y ${from}`)).toContain('shop runs on the restored data');
+    expect(await names()).toEqual(['1', '1']);
+  },
+);
 
 describe.skipIf(lacks('soak', 'volumes'))('in a replicated volume', () => {
   test('a file that does not fit is refused, one that fits survives a failover, and no staged file stays', async () => {

@@ -40,7 +40,7 @@ async function shop(version?: number) {
   return { ...cluster, cluster, ca };
 }
 
-describe.skipIf(lacks('soak', 'program:pebble', 'program:pebble-challtestsrv', 'program:openssl'))('the issuer', () => {
+describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:openssl'))('the issuer', () => {
   const cleanUps: (() => unknown)[] = [];
   beforeAll(async () => {
     useSharedCa = await launchCa((cleanUp) => cleanUps.push(cleanUp));
