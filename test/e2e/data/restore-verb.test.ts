@@ -75,6 +75,31 @@ test('a missing folder comes back while the task runs, and a name that it has ta
   expect(await ok('restore plain')).toContain(backup);
 });
 
+test('the error for a path that a backup lacks names the cause, and the path as it was given', async () => {
+  await cluster.fleet.submit(sleeper('young', { ...ON_NODE1, volumes: ['data:/data'] }));
+  await cluster.untilRunning(2, 'young');
+  async function refusal(line: string): Promise<string> {
+    const { code, stderr } = await run(line);
+    expect(code, stderr).toBe(1);
+    return stderr;
+  }
+  const restore = 'restore -y young:/data/a';
+  for (const flags of ['', ' --at now'])
+    expect(await refusal(restore + flags)).toContain('has no backup in the cluster');
+
+  const first = await backUp('young');
+  fs.writeFileSync(join(cluster.dataDir(1), 'volumes/young.0/data/a'), 'text');
+  expect(await refusal(restore)).toMatch(
+    /no backup has \/data\/a; the newest, from \d{4}-.* written later.*add --offsite/s,
+  );
+  expect(await refusal(`${restore} --offsite`)).not.toContain('--offsite');
+  expect(await refusal(`volume cp --backup ${first} young:/data/a ${cluster.dir}`)).toContain('backup now');
+
+  await backUp('young');
+  expect(await refusal(`${restore} --backup ${first}`)).toContain('the backup has no /data/a');
+  expect(await refusal(`volume cp --backup ${first} young:/data/a ${cluster.dir}`)).toContain('--versions');
+});
+
 test.skipIf(lacks('program:sqlite3'))("SQLite's main file is restored only together with its log", async () => {
   await cluster.fleet.submit(sleeper('notes', { ...ON_NODE1, volumes: ['data:/data'] }));
   await cluster.untilRunning(2, 'notes');

@@ -44,6 +44,11 @@ export function placeOf(client: ApiClient, text: string) {
 export const isFrom = (id: string, target: string | undefined): boolean =>
   target === undefined || id.startsWith(`${target}@`);
 
+export const noBackup = (set: string): TaskOrgError =>
+  new TaskOrgError('not_found', `${set} has no backup in the cluster`, {
+    hint: 'task-org backup now TASK makes one; --offsite looks at the off-site snapshots',
+  });
+
 /** The snapshot that `--backup` or `--at` names. Without them, the newest backup is first brought up to date. */
 export async function chooseSnapshot(
   { client, get }: Place,
@@ -70,6 +75,7 @@ export async function chooseSnapshot(
     .sort((a, b) => b.at - a.at)
     .find((one) => one.kind === kind && isFrom(one.id, from) && timeOf(one) <= atMs);
   if (found !== undefined) return found.id;
+  if (items.length === 0 && !offsite) throw noBackup(set);
   throw new TaskOrgError('not_found', `${set} has no ${offsite ? 'off-site snapshot' : 'backup'} that old`, {
     hint: offsite ? 'task-org offsite snapshots lists them' : `see task-org backup ls ${set}, or add --offsite`,
   });

@@ -6,11 +6,11 @@ import { restoreCommandLine } from '#model/restore-command.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { note, print, printWarnings } from '#terminal/output.ts';
+import { note, print, printWarnings, utcTime } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
-import type { RestorePlan, RestoreRequest, Version, Versions } from '../schemas.ts';
+import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
 import { changesAnything, confirmationOf, describeKept, describePlan, RESTORE_VERBS, splitsDatabase } from '../text.ts';
-import { chooseSnapshot, describeFile, type Flags, type Place, placeOf, volumesIn } from './place.ts';
+import { chooseSnapshot, describeFile, type Flags, noBackup, type Place, placeOf, volumesIn } from './place.ts';
 
 // Puts one file or folder back, for `restore` and for the older `volume restore`.
 
@@ -33,7 +33,13 @@ async function lastVersion({ get, path }: Place, { offsite }: Flags): Promise<Ve
   const { items, warnings } = await get<Versions>('versions', { path, offsite });
   printWarnings(warnings);
   if (items[0] !== undefined) return items[0];
-  throw new TaskOrgError('not_found', `no backup has ${path}`, { hint: 'check the path, or add --offsite' });
+  const { set, items: all } = await get<Snapshots>('snapshots', { offsite });
+  if (all.length === 0 && !offsite) throw noBackup(set);
+  const newest = Math.max(...all.map(({ at }) => at));
+  const age = all.length > 0 ? `; the newest, from ${utcTime(newest)} UTC, lacks what was written later` : '';
+  throw new TaskOrgError('not_found', `no backup has ${path}${age}`, {
+    hint: offsite ? 'check the path' : 'check the path, or add --offsite',
+  });
 }
 
 async function show(place: Place, plan: RestorePlan, { backup }: Request): Promise<void> {

@@ -1,3 +1,4 @@
+import { noSuchPath } from '#model/data-paths.ts';
 import { databaseWarnings, withWholeDatabases } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isActive } from '#model/records.ts';
@@ -80,6 +81,10 @@ export async function restorePaths(
       source: await snapshots.find(slot, backup, signal),
     });
   const selected = withoutOverlaps(wanted);
+  // A plan would also refuse a missing path, but by its name in the backup.
+  for (const { given, path, source } of selected)
+    if (given !== path && (await snapshots.call('lookUp', [source], { path }, signal)) === undefined)
+      throw noSuchPath(given);
   const points = mountPointsOf(peer, slot);
   const nested = selected.flatMap(({ path }) => nestedIn(path, points)).map(({ at }) => at);
   const live = await planLive(ctx, slot, selected, request, signal);

@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import type { BackupRecord, ChunkId } from '#model/backups.ts';
+import { type BackupRecord, type ChunkId, newestBackup } from '#model/backups.ts';
 import { inBackup } from '#model/data-paths.ts';
 import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { wholeBackupWarning } from '#model/offsite-only.ts';
@@ -100,7 +100,7 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
       const isExact = request.query.path === undefined || request.query.archive;
       const items = ctx.blobs.paths.contents({ root: backup.root, fetch }, path, signal, isExact);
       const first = await items.next();
-      if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);
+      if (first.done === true && path !== '') throw noSuchFile(slot, path, backup);
       const above = path.slice(0, path.lastIndexOf('/') + 1).length;
       return await reply.type(TAR_TYPE).send(packFiles(continued(first, items), (name) => name.slice(above)));
     },
@@ -166,7 +166,10 @@ async function readChunks(
   return await blobs.read(ids, backup.holders, signal);
 }
 
-const noSuchFile = (id: string, path: string, { root }: BackupRecord): TaskOrgError =>
+const noSuchFile = ({ id, set }: SlotData, path: string, { root }: BackupRecord): TaskOrgError =>
   new TaskOrgError('not_found', `${id} has no ${path} in backup ${root.slice(-12)}`, {
-    hint: 'what was written since the newest backup is not in it: task-org backup now TASK',
+    hint:
+      root === newestBackup(set)?.root
+        ? 'what was written since the newest backup is not in it: task-org backup now TASK'
+        : 'task-org volume files TASK:PATH --versions lists the backups that have it',
   });
