@@ -165,8 +165,11 @@ describe.skipIf(lacks('soak', 'lab'))('host paths', { timeout: TEST_MS }, () => 
     const write = (text: string) =>
       Promise.all(['all-db', 'all-app'].map((task) => inside(task, `echo ${text} >/data/row; sync`)));
     const read = () => Promise.all(['all-db', 'all-worker'].map((task) => inside(task, 'cat /data/row')));
-    const follow = async (output: string): Promise<string> =>
-      await taskOrg(1, [...(/task-org (backup restore .*)/.exec(output)?.[1] ?? output).split(' '), '--yes']);
+    function follow(output: string): Promise<string> {
+      const [, hint = ''] = /task-org (restore --stack .*)/.exec(output) ?? [];
+      expect(hint, output).not.toBe('');
+      return taskOrg(1, [...hint.split(' '), '--yes']);
+    }
     await up(1);
     await write('old');
     const saved = await taskOrg(1, ['backup', 'now', '--stack', 'all']);
