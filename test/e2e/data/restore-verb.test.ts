@@ -76,7 +76,10 @@ test('a missing folder comes back while the task runs, and a name that it has ta
 });
 
 test('the error for a path that a backup lacks names the cause, and the path as it was given', async () => {
-  await cluster.fleet.submit(sleeper('young', { ...ON_NODE1, volumes: ['data:/data'] }));
+  // The first backup is due at once. Every backup fails until this file exists.
+  const allowed = join(cluster.dir, 'backups-allowed');
+  const backup = { ...ON_NODE1.backup, before: ['test', '-e', allowed] };
+  await cluster.fleet.submit(sleeper('young', { ...ON_NODE1, backup, volumes: ['data:/data'] }));
   await cluster.untilRunning(2, 'young');
   async function refusal(line: string): Promise<string> {
     const { code, stderr } = await run(line);
@@ -87,6 +90,7 @@ test('the error for a path that a backup lacks names the cause, and the path as 
   for (const flags of ['', ' --at now'])
     expect(await refusal(restore + flags)).toContain('has no backup in the cluster');
 
+  fs.writeFileSync(allowed, '');
   const first = await backUp('young');
   fs.writeFileSync(join(cluster.dataDir(1), 'volumes/young.0/data/a'), 'text');
   expect(await refusal(restore)).toMatch(
