@@ -18,6 +18,8 @@ const MAX_COPIES = 16;
 /** A reader that takes nothing for this long is cut off, because the engine keeps the container locked for it. */
 const STALL_MS = 60_000;
 const WATCH_MS = 100;
+/** The engine does not answer about a container that was frozen during an exec, such as a health check, until it is thawed. */
+const FENCED_ANSWER_MS = 5000;
 const MAX_FIELD_CHARACTERS = 4096;
 
 const checkRequest = checker(AccessRequest);
@@ -45,6 +47,8 @@ interface Session {
   readonly signal: AbortSignal;
   /** For work during which the engine locks the container, which makes its health checks time out. */
   readonly whileLocked: (work: () => Promise<void>) => Promise<void>;
+  /** Reports that the engine has begun to answer. From then on, a fence does not abort `signal`. */
+  readonly onAnswer: () => void;
 }
 
 export function createAccessServer(
@@ -70,23 +74,35 @@ export function createAccessServer(
   return async (payload, stream, outer) => {
     const request = readMessage(payload, checkRequest, 'a request for a container');
     const { replicaId } = request;
-    const isRunning = (): boolean =>
+    const running = () =>
       deps.peer
         .replicas()
-        .some((one) => one.taskId === request.taskId && one.slot === request.slot && one.state === 'running');
+        .find((one) => one.taskId === request.taskId && one.slot === request.slot && one.state === 'running');
     const runtime = deps.runtime('docker');
-    if (runtime?.access === undefined || !isRunning())
+    if (runtime?.access === undefined || running() === undefined)
       throw new TaskOrgError('not_found', 'the replica is not running', { hint: 'task-org ps -a shows its state' });
     const stopped = new AbortController();
-    const watch = setInterval(() => isRunning() || stopped.abort(), WATCH_MS);
-    const signal = AbortSignal.any([outer, stopped.signal]);
+    const watch = setInterval(() => running() ?? stopped.abort(), WATCH_MS);
+    const unanswered = new AbortController();
+    const fenceWatch = setInterval(() => {
+      // A write has its own checks for a fence.
+      if (request.action !== 'write' && running()?.cause?.kind === 'frozen') unanswered.abort();
+    }, FENCED_ANSWER_MS);
+    const onAnswer = (): void => clearInterval(fenceWatch);
+    const signal = AbortSignal.any([outer, stopped.signal, unanswered.signal]);
     try {
       const container = await runtime.access(replicaId, signal);
       const whileLocked: Session['whileLocked'] = (work) => pausesOf(runtime).whileBlocked(replicaId, work);
-      const answer = await act({ request, container, stream, signal, whileLocked });
+      const answer = await act({ request, container, stream, signal, whileLocked, onAnswer });
       if (answer !== undefined) await stream.write(encodeCbor(answer));
       await stream.end();
     } catch (cause) {
+      if (unanswered.signal.aborted)
+        throw new TaskOrgError(
+          'refused',
+          'the replica has lost its lease, and the engine does not answer about its frozen container; nothing was written or read',
+          { cause, hint: 'run the command again once task-org ps no longer shows it as frozen' },
+        );
       if (!stopped.signal.aborted) throw cause;
       throw new TaskOrgError('refused', 'the replica stopped meanwhile, so the result may be incomplete', {
         cause,
@@ -94,6 +110,7 @@ export function createAccessServer(
       });
     } finally {
       clearInterval(watch);
+      clearInterval(fenceWatch);
     }
   };
 }
@@ -105,13 +122,14 @@ async function listProcesses({ container, signal }: Session): Promise<object> {
   return { titles, processes: processes.map((row) => row.map((field) => field.slice(0, MAX_FIELD_CHARACTERS))) };
 }
 
-async function sendFiles({ request, container, stream, signal, whileLocked }: Session): Promise<void> {
+async function sendFiles({ request, container, stream, signal, whileLocked, onAnswer }: Session): Promise<void> {
   const stalled = new AbortController();
   const timer = setTimeout(() => stalled.abort(), STALL_MS);
   const either = AbortSignal.any([signal, stalled.signal]);
   try {
     await whileLocked(async () => {
       for await (const piece of container.read(request.path, either)) {
+        onAnswer();
         await unlessAborted(stream.write(piece), either);
         timer.refresh();
       }

@@ -1,17 +1,19 @@
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, expect, it, vi } from 'vitest';
+import { afterAll, afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { bytePipe } from '#driver/byte-pipe.ts';
 import { pausesOf } from '#driver/pause-watch.ts';
 import { createSetLocks } from '#features/data/backup/service/set-locks.ts';
 import { createAccessServer, type ServerDependencies } from '#features/applications/container-tools/server.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
+import { readUpTo } from '#model/read-up-to.ts';
+import { unlessAborted } from '#model/unless-aborted.ts';
 import type { ContainerAccess } from '#ports/container-access.ts';
 import type { Runtime } from '#ports/runtime.ts';
 
-// Writes into a container, against a fake engine and the real locks of backups.
+// Access to a container, against a fake engine and the real locks of backups.
 
 const MIB = 1024 * 1024;
 const NEVER = new AbortController().signal;
@@ -118,4 +120,43 @@ it('writes nothing of an interrupted upload, and leaves no file behind', async (
   await expect(done).rejects.toThrow('the client left');
   expect(world.writtenBytes).toBe(0);
   expect(readdirSync(dataDir)).toEqual([]);
+});
+
+describe('an engine that answers late', () => {
+  beforeEach(() => void vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] }));
+  afterEach(() => void vi.useRealTimers());
+
+  /** The engine sends `first` of a download at once, and everything else after 30 s. */
+  async function ask(action: string, cause: object | undefined, first: readonly Uint8Array[] = []): Promise<number> {
+    const late = Promise.withResolvers<void>();
+    const container: Partial<ContainerAccess> = {
+      stat: (_path, signal) => unlessAborted(late.promise, signal).then(() => ({ kind: 'file', target: '' })),
+      processes: (signal) => unlessAborted(late.promise, signal).then(() => ({ titles: [], processes: [] })),
+      async *read(_path, signal) {
+        yield* first;
+        await unlessAborted(late.promise, signal);
+        yield new Uint8Array(10);
+      },
+    };
+    const runtime = { access: async () => container };
+    const peer = { replicas: () => [{ taskId: 't', slot: 0, state: 'running', cause }] };
+    const serve = createAccessServer({ peer, runtime: () => runtime } as unknown as ServerDependencies);
+    const [client, far] = bytePipe(() => {});
+    const request = { action, taskId: 't', slot: 0, replicaId: 'r', path: '/data', asUser: false };
+    const [, answer] = await Promise.all([
+      serve(encodeCbor(request), far, NEVER),
+      readUpTo(client.source, MIB),
+      vi.advanceTimersByTimeAsync(30_000).then(() => late.resolve()),
+    ]);
+    return answer.length;
+  }
+
+  it.each(['stat', 'read', 'processes'])('is awaited for %s, unless the replica is fenced', async (action) => {
+    expect(await ask(action, undefined)).toBeGreaterThan(0);
+    await expect(ask(action, { kind: 'frozen' })).rejects.toThrow('has lost its lease');
+  });
+
+  it('finishes a download that it has begun from a fenced replica', async () => {
+    expect(await ask('read', { kind: 'frozen' }, [new Uint8Array(5)])).toBe(15);
+  });
 });
