@@ -13,6 +13,7 @@ import { version9 } from './v9.ts';
 import { version10 } from './v10.ts';
 import { version11 } from './v11.ts';
 import { version12 } from './v12.ts';
+import { version13 } from './v13.ts';
 
 // The schemas of each released records version, frozen. Checking a command against them finds every new command, new field and
 // raised limit, so none of these needs a version check of its own.
@@ -24,6 +25,7 @@ export const RELEASED: ReadonlyMap<number, () => SchemaSet> = new Map([
   [10, version10],
   [11, version11],
   [12, version12],
+  [13, version13],
 ]);
 
 // Built and compiled on first use, which never comes in a cluster at the current version.

@@ -8,7 +8,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { releaseDist } from '#test/fixtures/releases.ts';
 
 // What commands do without flags, where the code decides and test/cli/released.test.ts cannot see it. Scripts rely on this: do not
-// change an expectation, but give the new behaviour a flag. The soak runs these tests against releases 0.3.0 to 0.6.0 too.
+// change an expectation, but give the new behaviour a flag. The soak runs these tests against releases 0.3.0 to 0.7.0 too.
 
 const TASK = {
   runtime: 'docker',
@@ -143,6 +143,7 @@ function testDefaults(programs: string): void {
 }
 
 describe('this build', () => testDefaults(dirname(peerProgram())));
-describe.skipIf(lacks('soak', 'release')).each(['0.3.0', '0.4.0', '0.5.0', '0.6.0'] as const)('release %s', (release) =>
-  testDefaults(releaseDist(release)),
+describe.skipIf(lacks('soak', 'release')).each(['0.3.0', '0.4.0', '0.5.0', '0.6.0', '0.7.0'] as const)(
+  'release %s',
+  (release) => testDefaults(releaseDist(release)),
 );
