@@ -13,7 +13,7 @@ import { misfits } from '#model/released/misfit.ts';
 import { version10 } from '#model/released/v10.ts';
 import { version11 } from '#model/released/v11.ts';
 import { version12 } from '#model/released/v12.ts';
-import { version13 } from '../../../src/model/released/v13.ts';
+import { version13 } from '#model/released/v13.ts';
 import { version8 } from '#model/released/v8.ts';
 import { version9 } from '#model/released/v9.ts';
 import { REPLICATION_VERSION } from '#model/task-replication.ts';
