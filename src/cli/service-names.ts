@@ -32,7 +32,7 @@ export async function resolveServiceNames(command: Command, positions: readonly 
     const [, name = '', slot = '', rest = ''] = NAMED.exec(text) ?? [];
     if (name === '' || (needsPath && !rest.startsWith(':'))) return text;
     if (!(await isUnknown(`/v1/tasks/${name}`)) || !(await isUnknown(`/v1/volumes/${name}${slot}`))) return text;
-    const { loadProject, localOptions, taskNameOf, unlessInvalid } = await loadProjectTools();
+    const { describeOtherFile, loadProject, localOptions, taskNameOf, unlessInvalid } = await loadProjectTools();
     const project = unlessInvalid(() => loadProject(localOptions({ file: [] })));
     if (project === undefined) return text;
     const other = await specAt(`${name}?containerName=true`);
@@ -44,6 +44,8 @@ export async function resolveServiceNames(command: Command, positions: readonly 
       printWarnings([problem]);
       return text;
     }
+    const problem = await describeOtherFile(client, project);
+    if (problem) printWarnings([problem]);
     const task = taskNameOf(project.name, name);
     const spec = isAboutData ? await specAt(task) : undefined;
     // The owner of its group has its data.

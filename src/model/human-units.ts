@@ -58,6 +58,20 @@ export function formatBytes(bytes: number): string {
   return `${trim(amount, 2)} ${names[unit]}`;
 }
 
+/** `45 seconds`, `36 hours`, `9 days`. */
+export function formatAge(ms: number): string {
+  const s = Math.max(0, Math.round(ms / 1000));
+  const [n, unit] =
+    s < 60
+      ? [s, 'second']
+      : s < 3600
+        ? [Math.floor(s / 60), 'minute']
+        : s < 48 * 3600
+          ? [Math.floor(s / 3600), 'hour']
+          : [Math.floor(s / 86_400), 'day'];
+  return `${n} ${unit}${n === 1 ? '' : 's'}`;
+}
+
 /** `250ms`, `1.5s`, `1h30m`: read back by parseDurationMs. */
 export function formatDuration(ms: number): string {
   if (ms < 1000) return `${trim(ms, 3)}ms`;

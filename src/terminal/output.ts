@@ -1,4 +1,5 @@
 import { type FieldIssue, TaskOrgError } from '#model/errors.ts';
+import { formatAge } from '#model/human-units.ts';
 import { shortList } from '#model/short-list.ts';
 import { escapeLine, escapeText } from '#model/terminal-text.ts';
 import { cutToWidth, fitTable, formatTable, type Priority } from './table.ts';
@@ -141,16 +142,7 @@ export function age(epochMs: number | null): string {
   if (epochMs === null) return '';
   // Only a wrong clock gives such a time.
   if (epochMs > Date.now() + 120_000) return 'in the future';
-  const s = Math.max(0, Math.round((Date.now() - epochMs) / 1000));
-  const [n, unit] =
-    s < 60
-      ? [s, 'second']
-      : s < 3600
-        ? [Math.floor(s / 60), 'minute']
-        : s < 48 * 3600
-          ? [Math.floor(s / 3600), 'hour']
-          : [Math.floor(s / 86_400), 'day'];
-  return `${n} ${unit}${n === 1 ? '' : 's'} ago`;
+  return `${formatAge(Date.now() - epochMs)} ago`;
 }
 
 export function bytes(n: number): string {

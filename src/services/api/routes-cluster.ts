@@ -2,7 +2,9 @@ import { Type } from 'typebox';
 import { isPaired } from '#core/consensus/take-over.ts';
 import { upgradeBlockers } from '#core/peer/version-gate.ts';
 import { clusterVersion } from '#model/cluster-version.ts';
+import { lostWithMachine } from '#core/backup/history-loss.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { onlyCopyWarnings } from '#model/history-loss.ts';
 import { formatGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
@@ -25,6 +27,7 @@ import {
   viewEvent,
   viewMisconduct,
   viewNode,
+  viewOnlyCopies,
   viewSide,
 } from './views.ts';
 import { expectNoConflict } from './operations.ts';
@@ -95,9 +98,10 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     ),
   );
 
-  app.get('/nodes/:node', route('viewer', 'One machine', NodeView, { params: NodeParam }), (request) =>
-    viewNode(peer, findNode(peer, request.params.node), ctx.clock.mono()),
-  );
+  app.get('/nodes/:node', route('viewer', 'One machine', NodeView, { params: NodeParam }), (request) => {
+    const id = findNode(peer, request.params.node);
+    return { ...viewNode(peer, id, ctx.clock.mono()), ...viewOnlyCopies(peer, id) };
+  });
 
   app.get(
     '/nodes/:node/drain',
@@ -147,9 +151,10 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
         throw new TaskOrgError('refused', `without ${name} the voters in reach would have no majority`, {
           hint: 'start the missing machines, or remove them first',
         });
+      const warnings = onlyCopyWarnings(name, lostWithMachine(peer.state(), nodeId), ctx.clock.wall());
       const done = await proposeOrThrow(ctx, 'node rm', { type: 'peer.remove', nodeId });
       await ctx.rotateSecret();
-      return done;
+      return { ...done, ...(warnings.length > 0 && { warnings }) };
     },
   );
 

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { Type } from 'typebox';
+import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { whyNeverPlaced } from '#core/master/place-on-cluster.ts';
 import { blockedHere } from '#core/master/slots.ts';
 import { sameValue } from '#core/state/stable.ts';
@@ -155,13 +156,19 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
       await ctx.verify(spec);
-      const warnings = [...hiddenVolumeWarnings(task, spec), ...ctx.views.warnings(spec), ...socketWarnings(spec)];
+      const endsHistory = lostWithSpecs(peer.state(), [spec], ctx.clock.wall());
+      const warnings = [
+        ...hiddenVolumeWarnings(task, spec),
+        ...ctx.views.warnings(spec),
+        ...socketWarnings(spec),
+        ...endsHistory,
+      ];
       const change = await proposeOrThrow(ctx, `task ${task.spec.name}`, {
         type: 'task.update',
         taskId: task.id,
         spec,
       });
-      return { ...change, ...(warnings.length > 0 && { warnings }) };
+      return { ...change, ...(warnings.length > 0 && { warnings }), ...(endsHistory.length > 0 && { endsHistory }) };
     },
   );
 
@@ -294,8 +301,9 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
       const { id } = request.query;
       const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
       await ctx.verify(submission.spec);
-      const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const { peer } = ctx.driver;
+      const endsHistory = lostWithSpecs(peer.state(), [submission.spec], ctx.clock.wall());
+      const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const ofReplication = [
         ...ctx.views.warnings(submission.spec),
         ...(await ctx.views.creationWarnings([submission.spec])),
@@ -303,6 +311,7 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
       const warnings = [
         ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
         ...ofReplication,
+        ...endsHistory,
         ...socketWarnings(submission.spec),
         ...memoryWarnings(submission.spec).map(({ path, message }) => `${path}: ${message}`),
       ].concat(whyNeverPlaced(ctx.driver.clusterView(), submission.spec) ?? []);

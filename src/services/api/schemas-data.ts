@@ -11,6 +11,19 @@ const HeldView = Type.Object({
   reason: Type.String(),
 });
 
+const BackupsSummary = Type.Object({
+  count: Type.Number(),
+  oldestAt: Type.Number({ description: 'epoch ms' }),
+  newestAt: Type.Number({ description: 'epoch ms' }),
+  sizeBytes: Type.Number({ description: 'of the data in the largest' }),
+});
+
+export const OnlyCopiesView = Type.Object({
+  set: Type.String(),
+  backups: Type.Optional(BackupsSummary),
+  hasVolume: Type.Optional(Type.Boolean({ description: 'the only in-sync copy of its replicated volume' })),
+});
+
 /** What would survive if the task's machine died now. With several replicas, the worst case. */
 export const TaskDataView = Type.Object({
   recoveryPointAt: Nullable(
@@ -42,6 +55,12 @@ export const TaskDataView = Type.Object({
   copiesWanted: Type.Number(),
   history: Type.Optional(
     Type.String({ description: 'one-machine | offsite, with which the cluster takes no backups; absent for cluster' }),
+  ),
+  outOfReach: Type.Optional(
+    Type.Object(
+      { ...BackupsSummary.properties, nodes: Type.Array(Type.String()) },
+      { description: 'backups and branches whose holders are all away' },
+    ),
   ),
   verifiedAt: Nullable(Type.Number({ description: 'epoch ms of the last trial restore' })),
   verifiedError: Type.String({ description: 'empty: it was as saved' }),

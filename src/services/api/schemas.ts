@@ -4,7 +4,7 @@ import { LastOutput } from '#model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '#model/offsite-views.ts';
 import { OUTAGE_PHASES } from '#model/outage.ts';
 import { CertificateProblem } from '#model/task-domains.ts';
-import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
+import { Nullable, OnlyCopiesView, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
 import { OperationView } from '#model/operations.ts';
 import { TieBreakerView } from '#model/tie-breaker.ts';
 
@@ -44,6 +44,9 @@ export const NodeView = Type.Object({
   problems: Type.Array(Type.String()),
   faults: Type.Optional(Type.Array(FaultView, { description: "found by the machine's own checks" })),
   copies: Type.Number({ description: 'running replicas' }),
+  onlyCopies: Type.Optional(
+    Type.Array(OnlyCopiesView, { description: 'data that no other member has; in lists, only while it is away' }),
+  ),
   priority: Type.Number(),
   incarnation: Type.Number(),
   factAgeMs: Nullable(Type.Number({ description: 'age of the newest fact about it; null if there is none' })),
@@ -373,11 +376,16 @@ export const WhyView = Type.Object({
 export type WhyView = Static<typeof WhyView>;
 
 /** A committed change. */
+export const EndsHistory = Type.Optional(
+  Type.Array(Type.String(), { description: 'of a change of tasks: those warnings that are about the loss of backups' }),
+);
+
 export const ChangeView = Type.Object({
   index: Type.Number({ description: 'log index of the change' }),
   copies: Type.Number({ description: 'machines known to hold it; 1 = this one change would die with its machine' }),
   changed: Type.Boolean({ description: 'false: everything was so already, nothing was committed' }),
   warnings: Type.Optional(Type.Array(Type.String())),
+  endsHistory: EndsHistory,
 });
 export type ChangeView = Static<typeof ChangeView>;
 

@@ -1,13 +1,15 @@
+import { backupsOnlyOn } from '#core/backup/history-loss.ts';
 import { expectedRecoveryMs, lastStartUp, leaseWaitMs, recoveryMs, runsOn } from '#core/backup/recovery-estimate.ts';
 import { copiesOf } from '#core/backup/whole-backups.ts';
 import type { WhatIfView } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { dataSetLocation } from '#core/state/data-location.ts';
-import { withNames } from '#core/state/peer-name.ts';
+import { peerName, withNames } from '#core/state/peer-name.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
 import { checkFailure } from '#model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { type ReplicaFact, standbyPercent } from '#model/facts.ts';
+import { summarize } from '#model/history-loss.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
@@ -40,6 +42,15 @@ const checksOf = (comparedAt: number | null, comparedError: string, held: NonNul
 function historyOf(task: TaskRecord | undefined): Partial<TaskDataView> {
   const history = task?.spec.backup?.history;
   return { ...(history && { history }), ...(isOffsiteOnly(task?.spec) && { copiesWanted: 0 }) };
+}
+
+function outOfReach(peer: Sight, sets: readonly (DataSetRecord | undefined)[]): Partial<TaskDataView> {
+  const [state, isAlive] = [peer.state(), isThere(peer)];
+  const away = [...state.peers.keys()].filter((id) => !isAlive(id));
+  const backups = away.length === 0 ? [] : sets.flatMap((set) => backupsOnlyOn(state, set, (id) => away.includes(id)));
+  if (backups.length === 0) return {};
+  const holders = away.filter((id) => backups.some((one) => one.holders.includes(id)));
+  return { outOfReach: { ...summarize(backups), nodes: holders.map((id) => peerName(state, id)).sort() } };
 }
 
 /** A replicated volume is not restored: another in-sync copy takes over, or the task waits. */
@@ -131,6 +142,10 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     copies: Math.min(...views.map((v) => v.copies)),
     copiesWanted: Math.max(...views.map((v) => v.copiesWanted)),
     ...historyOf(task),
+    ...outOfReach(
+      peer,
+      withData.map(({ slot }) => peer.state().dataSets.get(dataSetOf(task.spec.name, slot))),
+    ),
     verifiedAt: worst((v) => v.verifiedAt, Math.min),
     verifiedError: views.map((v) => v.verifiedError).find((e) => e !== '') ?? '',
     ...checksOf(

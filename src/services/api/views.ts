@@ -4,6 +4,7 @@ import { groupOwner } from '#core/state/groups.ts';
 import { knownName, PEER_ID } from '#core/state/peer-name.ts';
 import { isReproducible } from '#model/task-mounts.ts';
 import { owesHandOver } from '#core/backup/hand-over.ts';
+import { lostWithMachine } from '#core/backup/history-loss.ts';
 import { describeFailoverWait } from '#core/master/trial-wait.ts';
 import type { Waiting } from '#core/master/types.ts';
 import { replicaKey } from '#core/peer/facts-store.ts';
@@ -111,6 +112,11 @@ function describeCutOff(peer: Peer, id: NodeId): string | undefined {
   return `receives no records from the master ${nodeName(peer, master)}`;
 }
 
+export function viewOnlyCopies(peer: Peer, id: NodeId): Pick<NodeView, 'onlyCopies'> {
+  const onlyCopies = lostWithMachine(peer.state(), id);
+  return onlyCopies.length > 0 ? { onlyCopies } : {};
+}
+
 export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
   const record = peer.state().peers.get(id);
   const facts = peer.facts().get(id);
@@ -134,6 +140,7 @@ export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
     problems: [...(facts?.problems ?? [])],
     faults: faultsOf(peer, id).map(viewFault),
     copies: facts?.copies.filter((c) => c.state === 'running').length ?? 0,
+    ...(status !== 'alive' && viewOnlyCopies(peer, id)),
     priority: record?.priority ?? 0,
     incarnation: facts?.incarnation ?? 0,
     factAgeMs: id === peer.self ? 0 : heard === undefined ? null : Math.max(0, Math.round(now - heard)),

@@ -15,6 +15,8 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
   if (task.noDataYet) return { tone: 'plain', text: 'nothing: it has never run' };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
+  if (data?.outOfReach)
+    return { tone: 'bad', text: `its history, which is out of reach on ${data.outOfReach.nodes.join(', ')}` };
   const backupProblem = data?.error || (data?.overdue ? 'its backup is overdue' : '');
   if (taskLosesNothing(task)) {
     const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];

@@ -253,7 +253,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
       </Stat>
       {exposed > 0 ? (
         <Stat label="Data at risk" value={count(exposed, 'task')} tone="bad">
-          without a backup elsewhere
+          with backups missing or out of reach
         </Stat>
       ) : (
         <Stat label="Data at risk" value={oldest === Infinity ? 'None' : age(oldest)}>

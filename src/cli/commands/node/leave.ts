@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
-import type { AdmittedNode } from '#features/cluster/join-codes/schemas.ts';
+import type { LeaveView } from '#features/cluster/join-codes/schemas.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { MOVE_TIMEOUT_S } from '#terminal/move.ts';
-import { note, print } from '#terminal/output.ts';
+import { note, print, printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { moveData } from './drain.ts';
@@ -21,7 +21,8 @@ export function leaveCommand(node: Command): void {
   clientAction(
     command,
     async (client, { force, yes, timeout }: { force?: boolean; yes?: boolean; timeout: number }) => {
-      const { id, name } = await client.json<AdmittedNode>('POST', '/v1/leave', { dryRun: true });
+      const { id, name, warnings = [] } = await client.json<LeaveView>('POST', '/v1/leave', { dryRun: true, force });
+      for (const warning of warnings) printWarnings([warning]);
       await confirm(`Remove ${name} from its cluster?`, yes);
       await leaveCluster(client, id, timeout, force);
       print(name);

@@ -8,11 +8,12 @@ import { installedService, serviceFile, supervisorPid } from '#client/local-peer
 import { isUnpackedRelease, stopPeer, uninstallService } from '#features/cluster/local-install/client.ts';
 import type { LeaveView } from '#features/cluster/join-codes/schemas.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
-import type { ClusterView } from '#services/api/schemas.ts';
+import { onlyCopyWarnings } from '#model/history-loss.ts';
+import type { ClusterView, NodeView } from '#services/api/schemas.ts';
 import { examples, type GlobalOptions } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { MOVE_TIMEOUT_S } from '#terminal/move.ts';
-import { note, print } from '#terminal/output.ts';
+import { note, print, printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { leaveCluster } from '../node/leave.ts';
@@ -68,6 +69,12 @@ async function whyNotLeave(
   if (answer instanceof TaskOrgError) return answer;
   const [obstacles = [], hint] = [answer.obstacles, 'change or remove those tasks and volumes'];
   return obstacles.length > 0 ? refused(`this machine cannot leave: ${obstacles.join('; ')}`, hint) : undefined;
+}
+
+async function warnOfOnlyCopies(client: ApiClient, { self, peers }: ClusterView): Promise<void> {
+  const { name, onlyCopies = [] } = await client.get<NodeView>(`/v1/nodes/${self}`);
+  const remedy = peers.length === 1 ? 'first run task-org backup export --all --to DIR' : undefined;
+  for (const warning of onlyCopyWarnings(name, onlyCopies, Date.now(), remedy)) printWarnings([warning]);
 }
 
 function requireGone(left: readonly string[]): void {
@@ -129,6 +136,10 @@ async function uninstall(options: Options): Promise<void> {
   ];
   note('This will:');
   for (const step of steps) if (step) note(`  - ${step}`);
+  // An orderly leave hands everything over, or fails. With --force, the command goes on after such a failure.
+  if (view && (leaves ? options.force : obstacle || options.volumes)) await warnOfOnlyCopies(client, view);
+  else if (!view && hasData && options.volumes && !hasLeft(dir))
+    printWarnings(['the peer does not answer, so it is unknown which backups only this machine has']);
   await confirm('Uninstall task-org?', options.yes);
 
   let isMember = obstacle !== undefined;

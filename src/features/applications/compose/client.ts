@@ -14,14 +14,14 @@ export function isComposeText(text: string): boolean {
 export async function applyCompose(
   client: ApiClient,
   text: string,
-  { file, wait, waitTimeout }: { file: string; wait?: boolean; waitTimeout: number },
+  { file, wait, waitTimeout, yes = false }: { file: string; wait?: boolean; waitTimeout: number; yes?: boolean },
 ): Promise<void> {
   const [{ up }, { localOptions }] = await Promise.all([import('./cli/up.ts'), import('./cli/project.ts')]);
   await up(
     client,
     localOptions({ file: [file] }, { [file]: text }),
     [],
-    wait ? { wait, waitTimeout } : { detach: true },
+    wait ? { wait, waitTimeout, yes } : { detach: true, yes },
   );
 }
 

@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { Closed, ReplacementId, Str } from '#model/record-schemas.ts';
 import { SecretName } from '#model/task-secrets.ts';
 import { PortSpec } from '#model/task-spec.ts';
-import { MissingGrants, TaskView } from '#services/api/schemas.ts';
+import { EndsHistory, MissingGrants, TaskView } from '#services/api/schemas.ts';
 import { SpacePlan } from '#services/api/schemas-data.ts';
 import { StartAdopted } from './core/adoption.ts';
 import { StoredProject } from './files-schemas.ts';
@@ -121,6 +121,7 @@ export const DeployView = Type.Object({
   missingGrants: Type.Optional(MissingGrants),
   space: Type.Optional(SpacePlan),
   warnings: Type.Array(Type.String()),
+  endsHistory: EndsHistory,
   mounts: Type.Optional(
     Type.Array(
       Type.Object({ service: Type.String(), target: Type.String(), survives: Type.Boolean(), reason: Type.String() }),

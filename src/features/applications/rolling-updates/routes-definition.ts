@@ -1,3 +1,4 @@
+import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { definitionVersion, EDITED_MEANWHILE } from '#core/state/definition-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -35,6 +36,7 @@ async function editTask(api: ApiContext, name: string, { text, version, dryRun }
     ...hiddenVolumeWarnings(task, spec),
     ...api.views.warnings(spec),
     ...socketWarnings(spec),
+    ...lostWithSpecs(api.driver.peer.state(), [spec], api.clock.wall()),
   ];
   const meta = metaOf(api);
   if (!dryRun) await commitAndApply(api, what, { type: 'task.update', ...meta, taskId: task.id, spec, basis: version });

@@ -16,6 +16,7 @@ import { wholeSeconds } from '#terminal/time-options.ts';
 import type { FileOptions } from './cli/files.ts';
 import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
 import { warnOfChanges } from '#terminal/unapplied-changes.ts';
+import { loadProjectTools } from '#features/applications/compose/client.ts';
 
 const POLL_MS = 300;
 /** The command tolerates a silent peer for this long, because the peer may be restarting. */
@@ -151,7 +152,7 @@ async function updateWithFiles(client: ApiClient, compose: Command, stack: strin
     options,
     request,
   );
-  printWarnings(result.warnings);
+  printWarnings(result.warnings.filter((one) => options.dryRun || !result.endsHistory?.includes(one)));
   if (begun !== undefined || options.dryRun) printWarnings(warnings);
   if (begun !== undefined) return await finish(client, stack, begun, ['completed'], options);
   if (options.format === 'json') return print(JSON.stringify(result));
@@ -233,7 +234,7 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
       new Option('--rollback', 'return all services to the images from before the latest update').conflicts(starting),
     )
     .option('--with-data', 'with --rollback: also restore the data from before it; newer data is kept as a branch')
-    .option('-y, --yes', 'do not ask before restoring data')
+    .option('-y, --yes', 'do not ask before restoring data, ending history, or changing a stack from another file')
     .addOption(formatOption('table, or json'))
     .addHelpText(
       'after',
@@ -246,6 +247,10 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
   clientAction(command, async (client, services: string[], options: Options) => {
     const stack = await projectName();
     expectCompanions(services, options);
+    if (!options.files && !options.status) {
+      const tools = await loadProjectTools();
+      await tools.confirmOtherFile(client, tools.projectInFolder(await tools.loadOptions(compose)), options);
+    }
     await (options.files ? updateWithFiles(client, compose, stack, options) : update(client, stack, services, options));
   });
 }

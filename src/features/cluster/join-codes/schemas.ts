@@ -18,6 +18,9 @@ export type AdmittedNode = Static<typeof AdmittedNode>;
 export const LeaveView = Type.Object({
   ...AdmittedNode.properties,
   obstacles: Type.Optional(Type.Array(Type.String(), { description: 'Of a dry run: what could not move away.' })),
+  warnings: Type.Optional(
+    Type.Array(Type.String(), { description: 'With force: the data that only this machine has.' }),
+  ),
 });
 export type LeaveView = Static<typeof LeaveView>;
 

@@ -3,6 +3,8 @@ import type { ApiContext } from '#services/api/context.ts';
 import { fields, flag, NodeParam, route, type Routes } from '#services/api/openapi.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { lostWithMachine } from '#core/backup/history-loss.ts';
+import { onlyCopyWarnings } from '#model/history-loss.ts';
 import { readClusterKey } from './keys.ts';
 import { checkLeave, leave, METHOD_LEAVE, obstacles, removeMember } from './leave.ts';
 import { Pairing } from './pairing.ts';
@@ -48,9 +50,16 @@ function pairingRoutes(app: Routes, ctx: FeatureContext, pairing: () => Pairing)
       }),
     }),
     async ({ body }) => {
+      const lost = body.force ? lostWithMachine(ctx.driver.peer.state(), ctx.transport.self) : [];
+      const warnings = onlyCopyWarnings(ctx.name, lost, ctx.clock.wall());
       if (body.dryRun) checkLeave(ctx);
       else await leave(ctx, body.force === true);
-      return { id: ctx.transport.self, name: ctx.name, ...(body.dryRun && { obstacles: obstacles(ctx) }) };
+      return {
+        id: ctx.transport.self,
+        name: ctx.name,
+        ...(body.dryRun && { obstacles: obstacles(ctx) }),
+        ...(warnings.length > 0 && { warnings }),
+      };
     },
   );
 }

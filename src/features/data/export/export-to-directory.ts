@@ -1,7 +1,9 @@
 import { mkdir } from 'node:fs/promises';
 import type { ApiClient } from '#client/api-client.ts';
+import { type BackupsSummary, summarize } from '#model/history-loss.ts';
 import { lockExport } from './export-lock.ts';
 import { directoryError, directoryStore } from './repository/directory-store.ts';
+import { clusterOf } from './repository/manifests.ts';
 import { openRepository } from './repository/repository.ts';
 import type { ExportView } from './view.ts';
 import { type Exported, type ExportOptions, exportPath, writeExport } from './write-export.ts';
@@ -14,6 +16,8 @@ export interface DirectoryOptions extends ExportOptions {
   readonly key: Uint8Array | undefined;
   /** `onKey` writes the key to a file. */
   readonly savesKey?: boolean;
+  /** Gets the exports that this one would push out, before anything is written, if they are more than the usual one. */
+  onSurplus?(exports: BackupsSummary): Promise<void>;
   /** Gets the key before its first use. */
   onKey(key: Uint8Array, isNew: boolean): Promise<void>;
 }
@@ -39,6 +43,9 @@ export async function exportToDirectory(client: ApiClient, options: DirectoryOpt
         mayReplace: options.savesKey === true,
       };
       const { key, initialise } = await repository.keyFor(request);
+      const { sound } = await repository.snapshots();
+      const surplus = sound.filter((one) => clusterOf(one, undefined, key) === view.clusterId).slice(keep - 1);
+      if (surplus.length > 1) await options.onSurplus?.(summarize(surplus.map(({ about }) => about)));
       await options.onKey(key, initialise !== undefined);
       await initialise?.();
       const exported = await writeExport(client, repository, { ...options, key });

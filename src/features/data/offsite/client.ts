@@ -1,6 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import type { ObjectStore } from '#ports/object-store.ts';
-import { parseRecoveryKey } from '#features/data/export/client.ts';
+import type { ClusterView } from '#services/api/schemas.ts';
+import { clusterOf, openRepository, parseRecoveryKey } from '#features/data/export/client.ts';
 import { openStore } from './open-store.ts';
 import type { TargetAccess } from './schemas.ts';
 
@@ -9,4 +10,18 @@ export async function openTarget(client: ApiClient, name: string): Promise<{ sto
   const path = `/v1/offsite/${encodeURIComponent(name)}/access`;
   const { recoveryKey, ...connection } = await client.json<TargetAccess>('POST', path);
   return { key: parseRecoveryKey(recoveryKey), store: await openStore(connection) };
+}
+
+const LIST_TIMEOUT_MS = 30_000;
+
+/** The times and sizes of this cluster's snapshots at a target, newest first. */
+export async function ownSnapshots(client: ApiClient, name: string): Promise<{ at: number; sizeBytes: number }[]> {
+  const { clusterId } = await client.get<ClusterView>('/v1/cluster');
+  const { store, key } = await openTarget(client, name);
+  try {
+    const { sound } = await openRepository(store, AbortSignal.timeout(LIST_TIMEOUT_MS)).snapshots();
+    return sound.filter((one) => clusterOf(one, undefined, key) === clusterId).map(({ about }) => about);
+  } finally {
+    await store.close();
+  }
 }

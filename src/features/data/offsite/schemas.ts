@@ -58,7 +58,11 @@ export const Added = Type.Object({
 });
 export type Added = Static<typeof Added>;
 
-export const UpdateBody = Closed({ credentials: Type.Optional(Credentials), ...SettingsBody.properties });
+export const UpdateBody = Closed({
+  credentials: Type.Optional(Credentials),
+  ...SettingsBody.properties,
+  dryRun: Type.Optional(Type.Boolean({ description: 'return the target as it would be, and change nothing' })),
+});
 export type UpdateBody = Static<typeof UpdateBody>;
 
 export const VerifyBody = Closed({
@@ -120,6 +124,10 @@ export const TargetView = Type.Object({
   settings: TargetSettings,
   nodeName: Type.Optional(Type.String({ description: 'of `settings.node`' })),
   ...TargetStatus.properties,
+  onlyHistoryOf: Type.Optional(
+    Type.Array(Type.String(), { description: 'tasks with `history: offsite`, if no other target has a snapshot' }),
+  ),
+  warnings: Type.Optional(Type.Array(Type.String(), { description: 'of a change or removal: the history that ends' })),
 });
 export type TargetView = Static<typeof TargetView>;
 

@@ -1,5 +1,6 @@
 import { checkFailure } from '#model/backup-checks.ts';
 import { type DataSetRecord, dataSetOf, overdueAfterMs } from '#model/backups.ts';
+import { listOnlyCopies } from '#model/history-loss.ts';
 import type { OffsiteProblemView } from '#model/offsite-views.ts';
 import type { CertificateProblem } from '#model/task-domains.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -21,8 +22,10 @@ export const alert = (type: Alert['type'], subject: string, message: string, id 
   message: message.slice(0, WEBHOOK_LIMITS.messageLength).toWellFormed(),
 });
 
-export const machineAlerts = ({ name, status }: Pick<NodeView, 'name' | 'status'>): Alert[] =>
-  status === 'dead' ? [alert('machine.lost', name, `machine ${name} is lost`)] : [];
+export function machineAlerts({ name, status, onlyCopies }: Pick<NodeView, 'name' | 'status' | 'onlyCopies'>): Alert[] {
+  const risk = onlyCopies ? `, and no other machine has ${listOnlyCopies(onlyCopies, Date.now())}` : '';
+  return status === 'dead' ? [alert('machine.lost', name, `machine ${name} is lost${risk}`)] : [];
+}
 
 /** One alert for each fault, or for each stack of one, until it is cleared. */
 export const faultAlerts = ({ name, faults = [] }: Pick<NodeView, 'name' | 'faults'>): Alert[] =>

@@ -7,6 +7,7 @@ import {
 import { describeBackupProgress, describeCopies } from '#services/api/copies-text.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
+import { describeBackups } from '#model/history-loss.ts';
 import { shortId } from '#model/terminal-text.ts';
 import { replicaCauseOf } from '#model/released/causes.ts';
 
@@ -73,7 +74,7 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const hasOtherProblem =
       worst.error || worst.writesWaiting || worst.hasLostData || worst.differingPieces || data?.overdue;
     const isOnlyShort = worst.inSync.length < worst.copies && !hasOtherProblem;
-    if (problem !== undefined || !isInSync)
+    if ((problem !== undefined || !isInSync) && !(isOnlyShort && data?.outOfReach))
       return {
         ...risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`),
         ...(isOnlyShort && {
@@ -83,6 +84,16 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
       };
   }
   if (data === null) return undefined;
+  if (data.outOfReach) {
+    const nodes = data.outOfReach.nodes.join(', ');
+    const problem = `history is out of reach: ${describeBackups(data.outOfReach, Date.now())} only on ${nodes}`;
+    return {
+      label: 'HISTORY AWAY',
+      problem,
+      next: `bring ${nodes} back; see task-org backup ls ${name}`,
+      isSafe: false,
+    };
+  }
   if (data.history === 'offsite') {
     const { state = 'none', reason = 'there is no off-site target' } = task.offsite ?? {};
     const problem = `its backups are only off-site, and ${state === 'stale' ? 'the newest is stale' : 'it has no backup'}`;

@@ -1,3 +1,4 @@
+import { listOnlyCopies } from '#model/history-loss.ts';
 import { describeFault, isAboutOriginals } from '#model/machine-faults.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
 import { quorumText } from '#services/api/quorum-text.ts';
@@ -31,13 +32,20 @@ function clusterProblems(cluster: ConsensusView): Problem[] {
   ].map((problem) => ({ kind: 'cluster', name: '', problem, next: 'task-org cluster status' }));
 }
 
-function machineProblems({ name, status, condition, faults = [] }: NodeView, hasQuorum: boolean): Problem[] {
+function machineProblems(
+  { name, status, condition, faults = [], onlyCopies }: NodeView,
+  hasQuorum: boolean,
+): Problem[] {
   const about = { kind: 'machine', name, next: `task-org node inspect ${name}` } as const;
   if (status === 'left') return [];
-  const problem = hasQuorum ? status : `${status} as seen from here; it may only be cut off from this machine`;
+  const seen = hasQuorum ? status : `${status} as seen from here; it may only be cut off from this machine`;
+  const problem = onlyCopies ? `${seen}, with data that no other machine has` : seen;
   // Only its supervisor's answer shows that the machine is on.
   if (status === 'agent-down') return [{ ...about, problem, next: `on ${name}: task-org doctor` }];
-  const removal = hasQuorum && status === 'dead' ? `; if it is gone for good: task-org node rm ${name}` : '';
+  const remove = onlyCopies
+    ? `removing it would lose ${listOnlyCopies(onlyCopies, Date.now())}`
+    : `if it is gone for good: task-org node rm ${name}`;
+  const removal = hasQuorum && status === 'dead' ? `; ${remove}` : '';
   if (status !== 'alive') return [{ ...about, problem, next: `check its power, network and peer${removal}` }];
   if (faults.length > 0)
     return faults.map((fault) =>

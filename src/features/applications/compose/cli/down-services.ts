@@ -7,6 +7,7 @@ import { findProjectName, type LoadOptions, loadProject } from '../loader/load-p
 import type { ServiceView, StackChange } from '../schemas.ts';
 import type { DownFlags } from './down.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
+import { servicesOfFile } from './other-file.ts';
 import { fetchAllServices, stackRoute } from './project.ts';
 
 /** `down SERVICE...`. As in Docker, the services that depend on them are removed too. */
@@ -21,6 +22,7 @@ export async function downServices(
       hint: 'leave out -v, and then delete their data with task-org volume rm',
     });
   const stack = findProjectName(options);
+  await servicesOfFile(client, options, named);
   const deployed = await fetchAllServices(client, stack);
   const absent = named.filter((name) => !deployed.some(({ service }) => service === name));
   // Throws unless the files have them, in which case they are down already.

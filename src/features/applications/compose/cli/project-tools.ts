@@ -17,6 +17,7 @@ export { hasDriverOptions } from '../translate/shares.ts';
 export { describeDelivery } from './bind-plan.ts';
 export { prepareEdit } from './edit.ts';
 export { editCheck, lostValues } from './kept-files.ts';
+export { confirmOtherFile, describeOtherFile, guardOtherStack, projectInFolder } from './other-file.ts';
 export { otherNames } from './other-names.ts';
 export { describeAction } from './up-plan.ts';
 export { Diagnostics } from '../loader/diagnostics.ts';

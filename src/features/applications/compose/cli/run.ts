@@ -17,6 +17,7 @@ import { attachToRun, untilStarted } from './run-session.ts';
 import { type Prepared, prepare, readBytes } from './up-prepare.ts';
 import { up } from './up.ts';
 import { printAllWarnings } from './up-plan.ts';
+import { guardOtherStack } from './other-file.ts';
 
 export async function run(
   client: ApiClient,
@@ -57,6 +58,7 @@ export async function run(
   const route = `${stackRoute(project.name)}/runs`;
   const send = (request: RunRequest): Promise<RunView> => whileNoMaster(() => client.json('POST', route, request));
   printAllWarnings(project.diagnostics.warnings);
+  await guardOtherStack(client, project, {});
   // A refusal should come before dependencies are started and images are built.
   const { hasImage } = await send({ ...first.request, dryRun: true });
   // A one-off task gets no second machine, so a missing image is pulled first, by any machine that reaches its registry.

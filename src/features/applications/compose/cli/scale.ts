@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, pairs } from '#terminal/command.ts';
 import { Poll } from '#terminal/poll.ts';
-import { fetchServices, projectName } from './project.ts';
+import { fetchServices, loadOptions, projectName } from './project.ts';
 import { waitForStack } from './wait.ts';
 
 const APPLY_POLL_MS = 50;
@@ -18,6 +18,7 @@ export function scaleCommand(compose: Command): void {
     for (const [service, count] of Object.entries(wanted))
       if (!/^\d{1,6}$/.test(count))
         throw new TaskOrgError('invalid_input', `scale ${service}=${count}: expected a whole number of replicas`);
+    await (await import('./other-file.ts')).servicesOfFile(client, await loadOptions(compose), Object.keys(wanted));
     const stack = await projectName(compose);
     const fetch = () => fetchServices(client, stack, Object.keys(wanted));
     const tasks = await fetch();

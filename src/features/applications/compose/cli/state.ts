@@ -35,7 +35,9 @@ export function stateCommands(compose: Command): void {
     start(client, compose, 'restart', services, flags),
   );
   const stop = withTimeout(compose.command('stop [service...]')).description('stop services in dependency order');
-  clientAction(stop, async (client, services: string[], { timeout }: { timeout?: number }) => {
+  clientAction(stop, async (client, named: string[], { timeout }: { timeout?: number }) => {
+    const services = await inFile(client, compose, named);
+    if (services === undefined) return;
     for (const task of await change(client, await projectName(compose), 'stop', { services, timeout })) print(task);
   });
   const begin = compose
@@ -58,6 +60,9 @@ export function stateCommands(compose: Command): void {
   rmCommand(compose);
 }
 
+const inFile = async (client: ApiClient, compose: Command, named: readonly string[]) =>
+  (await import('./other-file.ts')).servicesOfFile(client, await loadOptions(compose), named);
+
 async function change(client: ApiClient, stack: string, verb: string, body: object): Promise<string[]> {
   const { tasks, warnings = [] } = await client.json<StackChange>('POST', `${stackRoute(stack)}/${verb}`, body);
   printWarnings(warnings);
@@ -68,9 +73,11 @@ async function start(
   client: ApiClient,
   compose: Command,
   verb: 'start' | 'restart',
-  services: readonly string[],
+  named: readonly string[],
   { timeout, deps, wait = false, waitTimeout }: StartFlags,
 ): Promise<void> {
+  const services = await inFile(client, compose, named);
+  if (services === undefined) return;
   const options = await loadOptions(compose);
   const name = findProjectName(options);
   const noDeps = deps === false || undefined;
@@ -88,9 +95,11 @@ function killCommand(compose: Command): void {
     .command('kill [service...]')
     .description('kill running services and leave them stopped, or send them another signal')
     .option('-s, --signal <signal>', 'such as HUP', 'SIGKILL')
-    .option('--remove-orphans', 'accepted for compatibility: orphans are always included');
-  clientAction(command, async (client, services: string[], { signal }: { signal: string }) => {
-    const isDeployed = (await listServices(client, compose, services)).length > 0;
+    .option('--remove-orphans', 'also services that are not in the file');
+  type Flags = { signal: string; removeOrphans?: boolean };
+  clientAction(command, async (client, named: string[], { signal, removeOrphans }: Flags) => {
+    const services = removeOrphans ? named : await inFile(client, compose, named);
+    const isDeployed = services !== undefined && (await listServices(client, compose, services)).length > 0;
     const tasks = isDeployed ? await change(client, await projectName(compose), 'kill', { services, signal }) : [];
     for (const task of tasks) print(task);
     if (tasks.length === 0) note('no container to kill');
@@ -108,7 +117,8 @@ function rmCommand(compose: Command): void {
     .option('-v, --volumes', 'also delete anonymous volumes');
   type Flags = { force?: boolean; stop?: boolean; volumes?: boolean };
   clientAction(command, async (client, names: string[], { force, stop, volumes }: Flags) => {
-    const services = (await listServices(client, compose, names))
+    const chosen = await inFile(client, compose, names);
+    const services = (chosen ? await listServices(client, compose, chosen) : [])
       .filter(({ state, slots }) => stop || state === 'stopped' || slots.every((slot) => hasExited(slot.state)))
       .map(({ service }) => service);
     if (services.length === 0) return note('no stopped containers');

@@ -68,7 +68,10 @@ export function upCommand(compose: Command): void {
       collect,
       [],
     )
-    .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
+    .option(
+      '-y, --yes',
+      "do not ask when a bind's data would no longer be mounted, history ends, or the stack came from another file",
+    )
     .addOption(formatOption('table, or json'));
   clientAction(command, async (client, services: string[], flags: UpFlags) =>
     (await import('./up.ts')).up(client, await optionsOrStored(compose, () => client), services, flags),

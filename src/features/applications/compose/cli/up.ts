@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { warnAndAsk } from '#terminal/history-loss.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { allowNeeds } from '#features/applications/host-access/client.ts';
 import { abandonedBinds, deliverMounts, projectVolumes } from '#features/data/project-volumes/client.ts';
@@ -11,6 +12,7 @@ import { expectAvailable, planImages, provideImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
 import { editCheck } from './kept-files.ts';
 import { planLiveBinds } from './live-binds.ts';
+import { guardOtherStack } from './other-file.ts';
 import { renameWarnings } from './other-names.ts';
 import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
@@ -36,6 +38,7 @@ export async function up(
   const { project, files, untouched, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
     prepare(client, { ...options, storage: flags.storage }, named, { ...flags, mayImport: true }),
   );
+  if (flags.dependenciesOf === undefined && !options.stored) await guardOtherStack(client, project, flags);
   const checkEdit = files && editCheck(client, project.name, options, files, flags);
   let edit = await checkEdit?.();
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
@@ -129,6 +132,7 @@ export async function up(
   if (plan.blocked) throw new TaskOrgError('refused', plan.blocked);
   const existing = await findExistingData(client, { project, draft, imports, steps: plan.steps, withheld }, flags);
   if (plan.abandoned) printWarnings([plan.abandoned]);
+  await warnAndAsk(plan.endsHistory ?? [], 'Deploy, and give up that history?', flags.yes);
   await expectDeployable(plan);
   printSpace(plan);
   pointToUpdate(plan);
@@ -153,7 +157,7 @@ export async function up(
   const answer = await importAndDeploy(client, project.name, imports, flags, (id) => send(false, id));
   // The answer to the attempt that was applied has been lost.
   const result = answer.repeated ? { ...expected, changed: true } : answer;
-  printAllWarnings(result.warnings);
+  printAllWarnings(result.warnings.filter((one) => !(plan.endsHistory && result.endsHistory?.includes(one))));
   for (const { service } of result.steps.filter(({ imageHeld }) => imageHeld))
     note(
       `${service} keeps its image, but its tag names another; to switch, run compose update, or add --pull always or --build`,

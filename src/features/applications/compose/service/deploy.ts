@@ -1,3 +1,4 @@
+import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { dataLocation, dataSetLocation } from '#core/state/data-location.ts';
@@ -138,6 +139,8 @@ export async function deploy(
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
   warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
+  const endsHistory = lostWithSpecs(peer.state(), specs, api.clock.wall());
+  warnings.push(...endsHistory);
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {
     const untouched = deployed.filter((spec) => !plan.steps.some((step) => step.spec.name === spec.name));
@@ -198,6 +201,7 @@ export async function deploy(
     changed,
     steps,
     warnings,
+    ...(endsHistory.length > 0 && { endsHistory }),
     ...needs,
     ...(blocked && { blocked }),
     ...(request.dryRun && irreversible && { irreversible }),

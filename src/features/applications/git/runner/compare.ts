@@ -147,6 +147,7 @@ export async function compare({ source, known, deployed, choices }: Requests['co
         ? `${difference.slice(0, GIT_LIMITS.differenceLength)}\n[the rest is left out]\n`
         : difference,
     notes: [
+      ...(plan.endsHistory ?? []),
       ...[...binds.undelivered.keys()].map(
         (name) => `git's files in ${name} are not delivered, because that folder's data is in the cluster`,
       ),

@@ -3,6 +3,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { shortList } from '#model/short-list.ts';
 import { confirm } from '#terminal/confirm.ts';
+import { warnAndAsk } from '#terminal/history-loss.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import type { DeployView } from '#features/applications/compose/schemas.ts';
@@ -30,6 +31,7 @@ export async function updateFiles(
   const options = await tools.loadOptions(compose);
   const edit = await tools.prepareEdit(client, options, flags);
   const { project, plan, files, abandoned } = edit;
+  await tools.guardOtherStack(client, project, flags);
   const checkEdit = files && tools.editCheck(client, project.name, options, files, flags);
   for (const warning of [...project.diagnostics.warnings, ...edit.renamed, ...(abandoned ? [abandoned] : [])])
     printWarnings([warning]);
@@ -51,6 +53,7 @@ export async function updateFiles(
       'deploy that part of the edit by itself with task-org up',
     );
   if (flags.dryRun) return plan;
+  await warnAndAsk(plan.endsHistory ?? [], 'Update, and give up that history?', flags.yes);
   if (lost.length > 0) await confirm('Update without those values?', flags.yes);
   if (abandoned !== undefined) await confirm('Update without that data?', flags.yes);
   const needs = plan.steps.filter(({ service }) => project.services.has(service));

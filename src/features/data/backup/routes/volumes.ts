@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import { newestBackup } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -12,6 +13,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { proposeCommand, proposeOrThrow } from '#services/api/context.ts';
 import { withDefaultRetention } from '#services/api/default-retention.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '#services/api/openapi.ts';
+import { parseTask } from '#services/api/routes-tasks.ts';
 import { ChangeView, listOf } from '#services/api/schemas.ts';
 import { restoreCost } from '#services/api/restore-plan.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '#services/api/schemas-data.ts';
@@ -147,11 +149,29 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
         throw new TaskOrgError('invalid_input', `backup: ${spec.name} has no volume to back up`, {
           hint: "add volumes: ['data:/data'], or use --what layer; an image's own volumes are known once the task has run",
         });
-      return await proposeOrThrow(ctx, `backup of ${spec.name}`, {
+      const changed = backup === undefined ? spec : { ...spec, backup };
+      const warnings = lostWithSpecs(peer.state(), [changed], ctx.clock.wall());
+      const done = await proposeOrThrow(ctx, `backup of ${spec.name}`, {
         type: 'task.update',
         taskId: task.id,
-        spec: backup === undefined ? spec : { ...spec, backup },
+        spec: changed,
       });
+      return { ...done, ...(warnings.length > 0 && { warnings }) };
+    },
+  );
+
+  app.post(
+    '/backups/loss',
+    route(
+      'operator',
+      'Which history would end with a task document, or with a change of the backup policy of `task`',
+      Type.Object({ warnings: Type.Array(Type.String()) }),
+      { querystring: fields({ task: Type.Optional(Type.String()) }), body: TaskDocumentBody, audit: false },
+    ),
+    ({ query: { task }, body }) => {
+      const before = task === undefined ? undefined : findTask(peer, task).spec;
+      const spec = before ? ({ ...before, backup: policyOf(ctx, before, body) } as TaskSpec) : parseTask(ctx, body);
+      return { warnings: lostWithSpecs(peer.state(), [spec], ctx.clock.wall()) };
     },
   );
 }

@@ -2,7 +2,9 @@ import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { type ApiClient, resolveTarget } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { describeBackups } from '#model/history-loss.ts';
 import { clientAction, examples, formatOption, whole } from '#terminal/command.ts';
+import { warnAndAsk, YES_TO_LOSS } from '#terminal/history-loss.ts';
 import { bytes, note, print } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
 import { formatRecoveryKey } from '../recovery-key.ts';
@@ -18,6 +20,7 @@ interface Options {
   readonly keep: number;
   readonly keyFile?: string;
   readonly withoutImages?: boolean;
+  readonly yes?: boolean;
   readonly format: string;
 }
 
@@ -33,6 +36,7 @@ export function exportCommands(backup: Command): void {
     .option('--keep <n>', 'number of exports to keep', whole(1, 10_000), KEPT)
     .option('--key-file <file>', 'recovery key file; created if missing')
     .option('--without-images', 'do not export images')
+    .option('-y, --yes', YES_TO_LOSS)
     .addOption(formatOption('table (plain text), or json'));
   command.addHelpText(
     'after',
@@ -79,6 +83,10 @@ async function exportTasks(
     progress,
     savesKey: keyFile !== undefined,
     onKey,
+    onSurplus: (exports) => {
+      const warning = `with --keep ${keep}, this deletes ${describeBackups(exports, Date.now(), 'export')}; to keep them, give --keep ${keep + exports.count}`;
+      return warnAndAsk([warning], 'Export, and delete those?', options.yes);
+    },
   }).finally(progress.end);
   if (format === 'json') print(JSON.stringify(done));
   else

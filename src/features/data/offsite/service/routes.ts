@@ -5,11 +5,13 @@ import { TaskOrgError } from '#model/errors.ts';
 import { parseBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
 import { locationUrl, type StoreLocation } from '#model/store-location.ts';
+import { isOffsiteOnly } from '#model/task-spec.ts';
 import { type ApiContext, expectOk, proposeCommand } from '#services/api/context.ts';
 import { documentBody, route, type Routes } from '#services/api/openapi.ts';
 import { listOf } from '#services/api/schemas.ts';
 import { findNode, listing, nodeName } from '#services/api/views.ts';
 import { additionRefusal, addTarget, removeTarget, requestRun, updateTarget } from '../core/commands.ts';
+import { removalWarnings, retentionWarnings } from '../core/history-loss.ts';
 import { statusOf } from '../core/status.ts';
 import {
   attemptOf,
@@ -53,7 +55,10 @@ async function view({ driver: { peer }, clock, rpc }: Context, target: Target): 
   const { name, url, endpoint, addedAt, settings } = target;
   const attempt = attemptOf(target);
   const status = statusOf(target, clock.wall(), attempt && (await rpc.progressOf(attempt)));
+  const isAlone = ![...targets.all(peer.state()).values()].some((other) => other.name !== name && other.snapshot);
+  const tasks = isAlone ? [...peer.state().tasks.values()].filter(({ spec }) => isOffsiteOnly(spec)) : [];
   return {
+    ...(tasks.length > 0 && { onlyHistoryOf: tasks.map(({ spec }) => spec.name).sort() }),
     name,
     url,
     ...(endpoint !== undefined && { endpoint }),
@@ -64,6 +69,9 @@ async function view({ driver: { peer }, clock, rpc }: Context, target: Target): 
     runs: status.runs.map((run) => (run.node ? { ...run, nodeName: nodeName(peer, run.node as NodeId) } : run)),
   };
 }
+
+const withWarnings = (shown: TargetView, warnings: string[]): TargetView =>
+  warnings.length > 0 ? { ...shown, warnings } : shown;
 
 const settingsOf = ({ driver, clock }: Context, body: SettingsBody, before: TargetSettings): TargetSettings =>
   readSettings(body, before, { wall: clock.wall(), findNode: (name) => findNode(driver.peer, name) });
@@ -119,13 +127,15 @@ async function update(ctx: Context, name: string, body: UpdateBody): Promise<Tar
   const settings = settingsOf(ctx, body, target.settings);
   const sealed = body.credentials === undefined ? target.sealed : resealed(ctx, target, body.credentials);
   const before = target.settings;
+  const warnings = retentionWarnings(name, before, settings);
+  if (body.dryRun) return withWarnings(await view(ctx, { ...target, settings }), warnings);
   // Other settings can be changed while the target is down.
   if (sealed !== target.sealed || settings.node !== before.node || (before.appendOnly && !settings.appendOnly)) {
     const first = firstToTest(ctx, openAccess(ctx.dataKeys, name, sealed).location);
     await ctx.rpc.test({ name, sealed, settings, adopt: true, purpose: 'update' }, first);
   }
   await proposeCommand(ctx, about(name), updateTarget, { name, addedAt: target.addedAt, sealed, settings });
-  return await view(ctx, await find(ctx, name));
+  return withWarnings(await view(ctx, await find(ctx, name)), warnings);
 }
 
 async function queue(ctx: Context, { name }: Target, request: RunRequest): Promise<Queued> {
@@ -194,7 +204,7 @@ export function offsiteRoutes(app: Routes, ctx: Context): void {
     async ({ params: { name } }) => {
       const shown = await view(ctx, await find(ctx, name));
       await proposeCommand(ctx, about(name), removeTarget, { name });
-      return shown;
+      return withWarnings(shown, removalWarnings(shown, ctx.clock.wall()));
     },
   );
   // POST, so that it is audited.

@@ -3,10 +3,11 @@ import { LIMITS } from '#model/limits.ts';
 import { TIER_NAMES } from '#model/retention.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { type BackupPolicy, HISTORIES } from '#model/task-spec.ts';
-import type { TaskDetail } from '#services/api/schemas.ts';
+import type { ChangeView, TaskDetail } from '#services/api/schemas.ts';
 import { clientAction, examples, whole } from '#terminal/command.ts';
+import { fetchHistoryLoss, warnAndAsk, YES_TO_LOSS } from '#terminal/history-loss.ts';
 import { type KeepOption, keepOption } from '#terminal/keep-option.ts';
-import { print } from '#terminal/output.ts';
+import { print, printWarnings } from '#terminal/output.ts';
 
 interface Flags {
   readonly every?: string;
@@ -17,6 +18,7 @@ interface Flags {
   readonly before?: string;
   readonly after?: string;
   readonly what?: string;
+  readonly yes?: boolean;
 }
 
 function describe(policy: BackupPolicy): string {
@@ -58,7 +60,8 @@ export function policyCommand(backup: Command): void {
     .option(
       '--what <part>',
       'volumes, layer (also what a container changed in its own files) or memory (also its memory)',
-    );
+    )
+    .option('-y, --yes', YES_TO_LOSS);
   command.addHelpText(
     'after',
     examples(
@@ -74,7 +77,7 @@ export function policyCommand(backup: Command): void {
       client,
       task: string,
       off: string | undefined,
-      { every, copies, history, keep, powerCutWait, before, after, what }: Flags,
+      { every, copies, history, keep, powerCutWait, before, after, what, yes }: Flags,
     ) => {
       const path = `/v1/tasks/${encodeURIComponent(task)}`;
       const asked = Object.entries({
@@ -87,8 +90,13 @@ export function policyCommand(backup: Command): void {
         after,
         what: what?.split(','),
       }).filter(([, value]) => value !== undefined);
-      if (off !== undefined || asked.length > 0)
-        await client.json('PUT', `${path}/backup`, { backup: off ?? Object.fromEntries(asked) });
+      if (off !== undefined || asked.length > 0) {
+        const body = { backup: off ?? Object.fromEntries(asked) };
+        const losses = await fetchHistoryLoss(client, body, task);
+        await warnAndAsk(losses ?? [], `Change the policy of ${task}?`, yes);
+        const { warnings = [] } = await client.json<ChangeView>('PUT', `${path}/backup`, body);
+        if (losses === undefined) printWarnings(warnings);
+      }
       const { name, spec } = await client.get<TaskDetail>(path);
       const policy = (spec as { readonly backup?: BackupPolicy }).backup;
       print(`${name}: ${policy === undefined ? 'off' : describe(policy)}`);

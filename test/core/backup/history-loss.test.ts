@@ -1,0 +1,93 @@
+import { describe, expect, it } from 'vitest';
+import { lostWithMachine, lostWithSpecs } from '#core/backup/history-loss.ts';
+import { machineAlerts } from '#features/monitoring/alerts/conditions.ts';
+import { dataSetOf } from '#model/backups.ts';
+import { nodeId, wallMs } from '#model/ids.ts';
+import type { BackupPolicy, TaskSpec } from '#model/task-spec.ts';
+import { admit, assign, commit, HOUR, init, POLICY, remove, START, story, submit, taken } from '../state/fixtures.ts';
+
+const NOW = START + 6 * HOUR;
+/** The log index of the assignment, which is its generation. */
+const G = 5;
+const policy: BackupPolicy = { ...POLICY, keep: 5 };
+const volume = (name: string) => ({ name, path: '/data' });
+
+/** `db` has an hourly backup for each list of holders. */
+function history(holders: readonly (readonly string[])[], spec: Partial<TaskSpec> = {}) {
+  const told = story(init, admit('n2'), admit('n3'));
+  told.run(submit('db', { backup: policy, volumes: [volume('data')], ...spec }));
+  expect(told.run(assign('db', 0, G, 'n1')).result).toEqual({ ok: true });
+  for (const [i, names] of holders.entries()) {
+    const fields = { at: wallMs(START + i * HOUR), holders: names.map(nodeId), sizeBytes: 1024 * (i + 1) };
+    expect(told.run(commit('db', 0, taken(i + 1, G, i + 1, fields))).result.ok).toBe(true);
+  }
+  const before = [...told.state.tasks.values()][0]?.spec as TaskSpec;
+  const losses = (change: object, others: TaskSpec[] = []) =>
+    lostWithSpecs(told.state, [{ ...before, ...change }, ...others], NOW);
+  return { ...told, before, losses };
+}
+const FIVE = Array.from({ length: 5 }, () => ['n2', 'n3']);
+
+describe('with a machine', () => {
+  it('the cluster loses the backups that no other member holds, also old ones and those of a removed task', () => {
+    const { state, run } = history([['n2'], ['n2'], ['n2', 'n3'], ['n3']]);
+    const backups = { count: 2, oldestAt: START, newestAt: START + HOUR, sizeBytes: 2048 };
+    expect(lostWithMachine(state, nodeId('n2'))).toEqual([{ set: 'db.0', backups }]);
+    expect(lostWithMachine(state, nodeId('n1'))).toEqual([]);
+    run(remove('db'));
+    expect(lostWithMachine(state, nodeId('n2'))).toEqual([{ set: 'db.0', backups }]);
+  });
+
+  it('a holder that was removed is no copy', () => {
+    const { state, run } = history(FIVE);
+    expect(lostWithMachine(state, nodeId('n2'))).toEqual([]);
+    run({ type: 'peer.remove', nodeId: nodeId('n3') });
+    expect(lostWithMachine(state, nodeId('n2'))).toMatchObject([{ backups: { count: 5 } }]);
+  });
+
+  it('the alert names them', () => {
+    const onlyCopies = lostWithMachine(history([['n2']]).state, nodeId('n2'));
+    const [alert] = machineAlerts({ name: 'n2', status: 'dead', onlyCopies });
+    expect(alert?.message).toMatch(/^machine n2 is lost, and no other machine has 1 backup \(.* old, 1 KiB\) of db.0$/);
+  });
+});
+
+describe('with a change of the task', () => {
+  const all = '5 backups (2 hours to 6 hours old, up to 5 KiB each)';
+
+  it.each([
+    [{ backup: { ...policy, keep: 2 } }, 'deletes 3 backups (4 hours to 6 hours old, up to 3 KiB each) of its 5'],
+    [{ backup: { ...policy, copies: 1 } }, 'copies drops from 2 to 1'],
+    [{ backup: { ...policy, history: 'one-machine' } }, `all machines but one delete their copies of its ${all}`],
+    [{ backup: { ...policy, history: 'offsite', keep: 1 } }, `in the cluster ends at the present ${all}`],
+    [{ backup: undefined }, `with backup: off, its history ends at the present ${all}`],
+    [{ volumes: [volume('renamed')] }, 'the volume data is no longer backed up'],
+  ])('%j is announced', (change, text) => {
+    expect(history(FIVE).losses(change)).toEqual([expect.stringContaining(text)]);
+  });
+
+  it.each([
+    [{}],
+    [{ backup: { ...policy, keep: 9, copies: 3, everyMs: 500 } }],
+    [{ backup: undefined, group: 'owner' }],
+  ])('%j costs nothing', (change) => expect(history(FIVE).losses(change)).toEqual([]));
+
+  it('a lower keep that still has room for every backup costs nothing', () => {
+    expect(history(FIVE.slice(0, 2)).losses({ backup: { ...policy, keep: 2 } })).toEqual([]);
+  });
+
+  it('a volume is not lost if it moves to another task, or has a manual backup', () => {
+    const { losses, before, run, state } = history(FIVE);
+    expect(losses({ volumes: [volume('other')] }, [{ ...before, name: 'web' }])).toEqual([]);
+    const set = dataSetOf('db', 0);
+    run({ type: 'backup.pin', set, root: state.dataSets.get(set)?.backups.at(-1)?.root as never });
+    expect(losses({ volumes: [volume('other')] })).toEqual([]);
+  });
+
+  it('a new task with the name of a removed one is warned, but not of the final backups of that one', () => {
+    const { losses, run } = history(FIVE);
+    run(remove('db'));
+    expect(losses({ backup: { ...policy, keep: 4 } })).toEqual([]);
+    expect(losses({ backup: { ...policy, keep: 1 } })).toEqual([expect.stringContaining('deletes 4 backups')]);
+  });
+});
