@@ -10,7 +10,7 @@ const NOW = START + 6 * HOUR;
 /** The log index of the assignment, which is its generation. */
 const G = 5;
 const policy: BackupPolicy = { ...POLICY, keep: 5 };
-const volume = (name: string) => ({ name, path: '/data' });
+const volume = (name: string) => ({ name, path: '/data', readOnly: false });
 
 /** `db` has an hourly backup for each list of holders. */
 function history(holders: readonly (readonly string[])[], spec: Partial<TaskSpec> = {}) {
