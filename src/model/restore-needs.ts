@@ -38,10 +38,15 @@ export type Room = Static<typeof Room>;
 export const FreeSpace = Type.Object({
   /** On the disk that has the slot's files or its copy, until that counts as full. */
   disk: Room,
+  /** How many more bytes it has once standbys and the trash have given way. */
+  reclaimableBytes: Type.Optional(Whole()),
   /** In its replicated volume, if that is mounted on this machine. */
   volume: Type.Optional(Type.Object({ ...Room.properties, sizeBytes: Whole(), totalInodes: Whole() })),
 });
 export type FreeSpace = Static<typeof FreeSpace>;
+
+export const RoomQuestion = Type.Object({ set: DataSetIdSchema, bytes: Whole() });
+export type RoomQuestion = Static<typeof RoomQuestion>;
 
 export const RestoreCost = Type.Object({
   inPlace: Type.Boolean({ description: 'only the difference is written; otherwise all of the data is' }),

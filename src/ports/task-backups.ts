@@ -1,6 +1,6 @@
 import type { ChunkId, DataSetId } from '#model/backups.ts';
 import type { NodeId, WallMs } from '#model/ids.ts';
-import type { FreeSpace, RestoreNeeds, RestoreQuestion } from '#model/restore-needs.ts';
+import type { FreeSpace, RestoreNeeds, RestoreQuestion, RoomQuestion } from '#model/restore-needs.ts';
 
 /** Of a backup that takes long. */
 export interface BackupProgress {
@@ -43,6 +43,8 @@ export interface TaskBackups {
   /** What a restore would write on that machine. */
   measureRestore(question: RestoreQuestion, on: NodeId, signal: AbortSignal): Promise<RestoreNeeds>;
   freeSpace(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<FreeSpace>;
+  /** Like `freeSpace`, after things have given way on that machine for so many bytes. A release before 0.8.0 refuses it. */
+  makeRoom(question: RoomQuestion, on: NodeId, signal: AbortSignal): Promise<FreeSpace>;
   /** Restores the newest backup on that machine in advance of a replica's start. Throws if the restore fails. */
   prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
 }

@@ -1,18 +1,21 @@
 import { formatBytes } from '#model/human-units.ts';
 import type { HISTORIES } from '#model/task-spec.ts';
+import { reserveFor } from '../space/ledger.ts';
 
 // Estimates the disk space that a data set will take on each machine, before anything is copied. Backups count at the size of the
 // data, since photos and videos do not compress. The cluster may choose other machines that have room.
 
-/** A live copy leaves this much free: a replicated volume has a journal of 128 MiB, and stops growing when 256 MiB are left. */
-export const LIVE_RESERVE_BYTES = 384 * 1024 ** 2;
+const NEW_DATA_RESERVE_BYTES = reserveFor('new-data', { sizeBytes: Number.POSITIVE_INFINITY });
+const liveReserveOf = ({ reserveBytes = NEW_DATA_RESERVE_BYTES }: SpaceMachine): number => reserveBytes;
 
 export interface SpaceMachine {
   readonly name: string;
   readonly freeBytes: number;
+  /** What a live copy leaves free. Default: the reserve for new data on a large disk. */
+  readonly reserveBytes?: number;
   /** What its chunk store may still take under `data.quota` and `data.keepFree`. Default: `freeBytes`. */
   readonly backupRoomBytes?: number | undefined;
-  /** Its `data.keepFree`, which backups also leave free beside a new live copy. Default: `LIVE_RESERVE_BYTES`. */
+  /** Its `data.keepFree`, which backups also leave free beside a new live copy. Default: `reserveBytes`. */
   readonly keepFreeBytes?: number | undefined;
   /** Whether it can hold a copy of a replicated volume. */
   readonly canReplicate: boolean;
@@ -76,9 +79,9 @@ function place(request: SpaceRequest, machines: readonly SpaceMachine[]): Pick<S
   const copies = others.filter(({ canReplicate }) => canReplicate).slice(0, (replication?.copies ?? 1) - 1);
   const live = [...own, ...copies];
   const lacksLiveRoom = (machine: SpaceMachine): boolean =>
-    !machine.hasLiveCopy && bytes + LIVE_RESERVE_BYTES > machine.freeBytes;
+    !machine.hasLiveCopy && bytes + liveReserveOf(machine) > machine.freeBytes;
   const backupRoom = (machine: SpaceMachine): number => {
-    const { freeBytes, backupRoomBytes = freeBytes, keepFreeBytes = LIVE_RESERVE_BYTES } = machine;
+    const { freeBytes, backupRoomBytes = freeBytes, keepFreeBytes = liveReserveOf(machine) } = machine;
     if (machine.hasBackup) return Number.MAX_SAFE_INTEGER;
     return live.includes(machine)
       ? Math.min(backupRoomBytes, freeBytes - liveBytes(machine) - keepFreeBytes)
@@ -119,7 +122,7 @@ function place(request: SpaceRequest, machines: readonly SpaceMachine[]): Pick<S
 const HOLDS = { live: 'a live copy', backup: 'backups' } as const;
 
 const SHORTAGES = {
-  data: `The data does not fit on the machine that runs the task, with ${formatBytes(LIVE_RESERVE_BYTES)} to spare.`,
+  data: `The data does not fit on the machine that runs the task, with ${formatBytes(NEW_DATA_RESERVE_BYTES)} to spare.`,
   copies: 'Too few machines have room for a live copy.',
   backups: 'Too few machines have room for the backups, within their data.quota and data.keepFree.',
 } as const;

@@ -1,5 +1,5 @@
 import type { BackupRecord, DataSetId } from '#model/backups.ts';
-import { defaultKeepFreeBytes } from '#model/disk-space.ts';
+import { defaultQuotaOf, reportedLedger, roomFor } from '../space/ledger.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { BackupPolicy } from '#model/task-spec.ts';
@@ -70,6 +70,6 @@ export function copiesOf(
 function isTooSmall(machine: NodeFacts | undefined, sizeBytes: number, ownDiskBytes: number): boolean {
   const diskBytes = machine?.resources.diskBytes ?? 0;
   if (machine === undefined || diskBytes === 0) return false;
-  const freeBytes = diskBytes - machine.load.diskUsedBytes - defaultKeepFreeBytes({ blocks: diskBytes, bsize: 1 });
-  return diskBytes < 2 * sizeBytes || (freeBytes < sizeBytes && diskBytes < ownDiskBytes / 2);
+  const ledger = reportedLedger(machine);
+  return defaultQuotaOf(ledger) < sizeBytes || (roomFor('backup', ledger) < sizeBytes && diskBytes < ownDiskBytes / 2);
 }

@@ -1,3 +1,4 @@
+import type { PlannedRoom } from '#core/space/give-way.ts';
 import type { Rejection } from '#core/scheduling/types.ts';
 import type { Dependency } from '#model/dependencies.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -34,8 +35,8 @@ export interface ViewHook<Report = unknown> {
   creationWarnings?(specs: readonly TaskSpec[]): Promise<string[]>;
   /** About a data set that has just been restored. */
   dataWarnings?(set: DataSetId): string[];
-  /** What a machine's chunk store may still take. It asks that machine. */
-  backupRoomBytes?(node: NodeId): Promise<number | undefined>;
+  /** It asks that machine. */
+  plannedRoom?(node: NodeId): Promise<PlannedRoom | undefined>;
   /** Prometheus text. */
   metrics?(): Promise<string>;
 }
@@ -94,8 +95,8 @@ export class FeatureViews {
     return this.#hooks.flatMap((hook) => hook.dataWarnings?.(set) ?? []);
   }
 
-  async backupRoomBytes(node: NodeId): Promise<number | undefined> {
-    return await this.#hooks.find((hook) => hook.backupRoomBytes)?.backupRoomBytes?.(node);
+  async plannedRoom(node: NodeId): Promise<PlannedRoom | undefined> {
+    return await this.#hooks.find((hook) => hook.plannedRoom)?.plannedRoom?.(node);
   }
 
   async metrics(): Promise<string> {

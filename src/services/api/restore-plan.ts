@@ -119,6 +119,35 @@ export function costOfPath(ctx: ApiContext, set: DataSetId, { counts, writeBytes
   return restoreCost(ctx, set, { entries, writeBytes });
 }
 
+/** A plan counts on what can give way. A restore has it give way, and goes by the space that is then free. */
+async function shortageOnDisks(
+  ctx: ApiContext,
+  set: DataSetId,
+  spaces: ReadonlyMap<NodeId, FreeSpace>,
+  needs: RestoreNeeds,
+  { isInPlace, isPlan = false }: { readonly isInPlace: boolean; readonly isPlan?: boolean },
+): Promise<Shortage | undefined> {
+  const disks = new Map([...spaces].map(([node, { disk }]) => [node, disk]));
+  const planned = new Map(
+    [...spaces].map(([node, { disk, reclaimableBytes = 0 }]) => [
+      node,
+      { ...disk, bytes: disk.bytes + reclaimableBytes },
+    ]),
+  );
+  if (isPlan) return diskShortage(planned, needs, isInPlace);
+  // The machine that lacks most comes first if all need room, so that nothing gives way on the others in vain.
+  const nodes = [...planned].sort(([, a], [, b]) => (a.bytes - b.bytes) * (isInPlace ? 1 : -1));
+  for (const [node] of nodes) {
+    if (diskShortage(disks, needs, isInPlace) === undefined) break;
+    if (needs.growthBytes <= (disks.get(node)?.bytes ?? 0)) continue;
+    const signal = AbortSignal.timeout(LIMITS.dataStallMs);
+    const after = await ctx.data.makeRoom({ set, bytes: needs.growthBytes }, node, signal).catch(() => undefined);
+    if (after !== undefined) disks.set(node, after.disk);
+    if (isInPlace && needs.growthBytes > (after?.disk.bytes ?? 0)) break;
+  }
+  return diskShortage(disks, needs, isInPlace);
+}
+
 async function shortageOf(ctx: ApiContext, target: RestoreTarget, owner: TaskSlot, way: Way) {
   const { peer } = ctx.driver;
   const isInPlace = way.reason === '';
@@ -134,7 +163,7 @@ async function shortageOf(ctx: ApiContext, target: RestoreTarget, owner: TaskSlo
     : limit && shortageIn(roomInNewVolume(limit), isInPlace ? await measure(ctx, target, way, 'whole') : needs);
   // A task that is down has nothing to lose, and a machine that is added later can take it.
   if (inVolume || (!isInPlace && !isRunning(owner))) return inVolume || undefined;
-  return diskShortage(new Map([...spaces].map(([node, { disk }]) => [node, disk])), needs, isInPlace);
+  return await shortageOnDisks(ctx, target.set, spaces, needs, { isInPlace });
 }
 
 function doesNotFit(
@@ -201,14 +230,20 @@ export async function prepareRestore(
 const SPARE_SHARE = 0.02;
 
 /** Throws refused unless entries can be added to the data of a running slot, in its volume and on every disk that has it. */
-export async function expectRoomToAdd(ctx: ApiContext, set: DataSetId, bytes: number, entries: number): Promise<void> {
+export async function expectRoomToAdd(
+  ctx: ApiContext,
+  set: DataSetId,
+  bytes: number,
+  entries: number,
+  isPlan = false,
+): Promise<void> {
   const owner = ownerOf(ctx.driver.peer.state(), set);
   if (owner === undefined) return;
   const { machines, spaces } = await wayOf(ctx, set, owner, '');
   const needs = { entries, writeBytes: bytes, growthBytes: bytes, addedInodes: entries };
   const volume = spaces.get(machines[0] as NodeId)?.volume;
   const room = volume && { ...volume, bytes: Math.max(0, volume.bytes - SPARE_SHARE * volume.sizeBytes) };
-  const disks = new Map([...spaces].map(([node, { disk }]) => [node, disk]));
-  const shortage = (room && shortageIn(room, needs)) ?? diskShortage(disks, needs, true);
+  const shortage =
+    (room && shortageIn(room, needs)) ?? (await shortageOnDisks(ctx, set, spaces, needs, { isInPlace: true, isPlan }));
   if (shortage !== undefined) throw doesNotFit(ctx, set, owner, shortage, '');
 }

@@ -1,17 +1,19 @@
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { type SpaceMachine, spaceNeeds } from '#core/backup/space-needs.ts';
 import type { Peer } from '#core/peer/peer.ts';
+import type { PlannedRoom } from '#core/space/give-way.ts';
+import { reportedLedger, reserveFor } from '#core/space/ledger.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { dataSetOf, newestBackup } from '#model/backups.ts';
-import { defaultKeepFreeBytes, PLANNED_BYTES } from '#model/disk-space.ts';
+import { PLANNED_BYTES } from '#model/disk-space.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ApiContext } from './context.ts';
 import type { SpacePlan } from './schemas-data.ts';
 
-/** What each machine's chunk store may still take. Undefined for one of an earlier release. */
-type Rooms = ReadonlyMap<NodeId, number | undefined>;
+/** Undefined for a machine that does not answer. */
+type Rooms = ReadonlyMap<NodeId, PlannedRoom | undefined>;
 
 export interface SpaceChange {
   readonly before: TaskSpec | undefined;
@@ -25,7 +27,7 @@ export async function planSpace(
   { driver: { peer }, views }: ApiContext,
   changes: readonly SpaceChange[],
 ): Promise<SpacePlan> {
-  const askRoom = async (id: NodeId) => [id, await views.backupRoomBytes(id)] as const;
+  const askRoom = async (id: NodeId) => [id, await views.plannedRoom(id)] as const;
   let rooms: Rooms | undefined;
   const state = peer.state();
   const plan: SpacePlan = [];
@@ -74,25 +76,21 @@ function usableMachines(
     const facts = peer.facts().get(id);
     const isAlive = id === peer.self || peer.members().get(id)?.status === 'alive';
     if (!facts?.resources.diskBytes || !isAlive || availability !== 'active') return [];
-    const { resources, load } = facts;
     const name = peerName(peer.state(), id);
     const taken = plan.flatMap(({ machines, bytes }) =>
       machines.flatMap((need) => (need.machine === name ? { ...need, bytes } : [])),
     );
-    const reported = Math.max(0, resources.diskBytes - load.diskUsedBytes);
-    const room = rooms.get(id);
+    const [ledger, told] = [reportedLedger(facts), rooms.get(id)];
+    const [reported, room] = [ledger.freeBytes + (told?.reclaimableBytes ?? 0), told?.backupRoomBytes];
     const freeBytes = Math.max(0, reported - taken.reduce((sum, { neededBytes }) => sum + neededBytes, 0));
     const backedUp = taken.reduce(
       (sum, one) => sum + (one.holds.includes('backup') ? one.neededBytes && one.bytes : 0),
       0,
     );
-    // The setting is not published, but it is at most what the chunk store may not take.
-    const keepFreeBytes = Math.min(
-      defaultKeepFreeBytes({ blocks: resources.diskBytes, bsize: 1 }),
-      reported - (room ?? 0),
-    );
+    // An earlier release does not tell the setting, which is at most what the chunk store may not take.
+    const keepFreeBytes = told?.keepFreeBytes ?? Math.min(reserveFor('backup', ledger), reported - (room ?? 0));
     const backupRoomBytes = Math.min((room ?? reported) - backedUp, freeBytes - keepFreeBytes);
-    const canReplicate = !witness && resources.canReplicate === true;
+    const canReplicate = !witness && facts.resources.canReplicate === true;
     return { id, name, witness, freeBytes, backupRoomBytes, keepFreeBytes, canReplicate };
   });
   return machines.sort((a, b) => Number(Boolean(a.witness)) - Number(Boolean(b.witness)) || b.freeBytes - a.freeBytes);

@@ -1,3 +1,4 @@
+import { dirname } from 'node:path';
 import type { ChunkId } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -10,6 +11,7 @@ import { refetchingTrees, setDamagedAside, withRefetch } from './refetch-damaged
 import { createReplication } from './replicate.ts';
 import { inScratch } from './scratch.ts';
 import { SnapshotLeases } from './snapshot-leases.ts';
+import { NEED_OF_CHUNK, SpaceKeeper } from './space-keeper.ts';
 import type { BlobDeps, BlobService, BlobUser, StoredSnapshot } from './types.ts';
 
 /** How many other machines are asked for chunks that a snapshot's holders lack. */
@@ -21,11 +23,20 @@ export function createBlobService(deps: BlobDeps): BlobService {
   const { peer, store, trees, exchange, log } = deps;
   const users: BlobUser[] = [];
   const leases = new SnapshotLeases(deps.leasesFile, deps.clock);
-  const large = createLargeSnapshots(deps, leases);
+  const collector = createCollector(deps, () => [leased, ...users, leased]);
+  const space = new SpaceKeeper({ ...deps, dataDir: dirname(deps.scratchDir), collector });
+  const large = createLargeSnapshots(deps, leases, space);
   const reachable = (ids: Iterable<NodeId>): NodeId[] =>
     [...new Set(ids)].filter((id) => id !== peer.self && peer.members().get(id)?.status === 'alive');
 
-  const get: BlobService['get'] = async (blob, signal, onBytes) => {
+  const get: BlobService['get'] = (blob, signal, onBytes) =>
+    space.retrying(
+      () => getOnce(blob, signal, onBytes),
+      async () => [NEED_OF_CHUNK],
+      signal,
+    );
+
+  const getOnce: BlobService['get'] = async (blob, signal, onBytes) => {
     if ('chunks' in blob) {
       // Unlike `trees`, the readers of plain chunks do not fetch damaged ones again.
       if (!blob.isUnchecked) await setDamagedAside(store, blob.chunks, signal);
@@ -85,7 +96,8 @@ export function createBlobService(deps: BlobDeps): BlobService {
     read: (ids, holders, signal) => exchange.read(ids, reachable(holders), signal),
     push: (...args) => exchange.push(...args),
     register: (user) => void users.push(user),
-    ...createCollector(deps, () => [leased, ...users, leased]),
+    ...collector,
+    space,
     withRefetch: (...args) => withRefetch(refetch, ...args),
     inScratch: (names, work) => inScratch(deps.scratchDir, names, work),
     usage: (signal) => store.usage(signal),

@@ -9,6 +9,7 @@ import { type Leased, type LeaseRequest, MAX_LEASE_MS } from '../transfer/chunk-
 import { PIN_MS } from '../transfer/chunk-streams.ts';
 import type { LargeSnapshots } from './large-types.ts';
 import type { SnapshotLeases } from './snapshot-leases.ts';
+import type { SpaceKeeper } from './space-keeper.ts';
 import type { BlobDeps } from './types.ts';
 
 // Transfers the large snapshots of data sets at a cost that follows their change. ../README.md says why no chunk can be collected
@@ -19,7 +20,7 @@ const REFUSED_MS = 5 * 60_000;
 /** A holder is asked about every chunk after this long for each byte: 4 minutes for 0.7 GB, and 4 days for a terabyte. */
 const FULL_CHECK = { msPerByte: 0.35 / 1000, minMs: 4 * 60_000 } as const;
 
-export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases): LargeSnapshots {
+export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases, space: SpaceKeeper): LargeSnapshots {
   const { peer, store, exchange, clock } = deps;
   const setOf = (key: string) => peer.state().dataSets.get(key as DataSetId);
   /** By key and machine. */
@@ -33,6 +34,7 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases): La
     const isStored = base !== null && (await store.has([base], 0, signal))[0] === true;
     const isKnown = isStored || leases.all().some((one) => one.key === key && one.owner !== CHECKPOINT);
     if (!isKnown && forMs > 0) {
+      await space.makeRoom({ use: 'backup', bytes: needBytes }, signal);
       const { availableBytes } = await store.usage(signal);
       const sizes = `it has room for ${formatBytes(availableBytes)}, and needs ${formatBytes(needBytes)}`;
       if (availableBytes < needBytes) throw new TaskOrgError('too_large', sizes, { retryable: true, hint: ROOM_HINT });

@@ -11,6 +11,7 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import { openChunkStore } from '../chunks/chunk-store.ts';
 import { layoutOf, shardsOf } from '../chunks/layout.ts';
+import { watchRefusals } from '../chunks/quota.ts';
 import { steadyTime } from '../chunks/steady-time.ts';
 import { openImageStore } from '../images/image-store.ts';
 import { SnapshotPaths } from '../paths/snapshot-paths.ts';
@@ -20,6 +21,7 @@ import { createDirectChannel } from '../transfer/direct-channel.ts';
 import { createBlobService } from './blob-service.ts';
 import { makeScratchDir } from './scratch.ts';
 import { createSnapshotImports, type SnapshotImports } from './snapshot-imports.ts';
+import { NEED_OF_CHUNK } from './space-keeper.ts';
 import { streamCaptureWith } from './stream-capture.ts';
 import type { BlobDeps, BlobService } from './types.ts';
 
@@ -79,6 +81,16 @@ export async function openBlobs(
     leasesFile,
     streamCapture,
     hadChunks,
+    keepFreeBytes: settings.data.keepFreeBytes,
+  });
+  /** By use. Refusals come in bursts. */
+  const makingRoom = new Set<string>();
+  const refusals = watchRefusals((storeDir) => {
+    const use = storeDir === dir ? 'backup' : 'cache';
+    if (!storeDir.startsWith(join(dataDir, '/')) || makingRoom.has(use)) return;
+    makingRoom.add(use);
+    const making = service.space.makeRoom({ ...NEED_OF_CHUNK, use }, new AbortController().signal);
+    void making.then(() => makingRoom.delete(use));
   });
   const imports = createSnapshotImports(chunkOptions);
   service.register(imports);
@@ -112,7 +124,12 @@ export async function openBlobs(
     },
     onRequest: exchange.onRequest,
     onStream: exchange.onStream,
-    stop: () => Promise.all([imports.close(), paths.close(), trees.close()]).then(() => store.close()),
+    stop: async () => {
+      refusals.close();
+      service.space.stop();
+      await Promise.all([imports.close(), paths.close(), trees.close()]);
+      await store.close();
+    },
   };
 }
 

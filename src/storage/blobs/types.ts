@@ -7,6 +7,7 @@ import type { Capture, CaptureRequest, DataTrees } from '#ports/data-trees.ts';
 import type { Log } from '#ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
 import type { LargeSnapshots, Steps } from './large-types.ts';
+import type { SpaceKeeper } from './space-keeper.ts';
 
 export interface BlobService
   extends Collector,
@@ -33,6 +34,8 @@ export interface BlobService
   /** Like `get`, without the content of files. */
   getIndex(snapshot: StoredSnapshot, signal: AbortSignal): Promise<void>;
   readonly large: LargeSnapshots;
+  /** Makes room on this machine's disks, in the chunk store and outside it. */
+  readonly space: SpaceKeeper;
   /** Like `trees.capture`, in steps that survive a restart and let other captures run in between. */
   captureInSteps(request: CaptureRequest, steps: Steps, signal: AbortSignal): Promise<Capture>;
   /** The machines that have the content of an unfinished `captureInSteps`. */
@@ -152,7 +155,10 @@ export interface BlobDeps {
   readonly leasesFile?: string;
   /** Whether the store was in use before this agent started. */
   readonly hadChunks?: boolean;
+  /** In the data directory. */
   readonly scratchDir: string;
+  /** The setting `data.keepFree`. */
+  readonly keepFreeBytes?: number;
   readonly clock: Clock;
   readonly log: Log;
 }

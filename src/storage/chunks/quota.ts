@@ -1,5 +1,6 @@
 import { join } from 'node:path';
-import { defaultKeepFreeBytes } from '#model/disk-space.ts';
+import { BroadcastChannel } from 'node:worker_threads';
+import { defaultQuotaOf, ledgerOf, reserveFor } from '#core/space/ledger.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { ChunkUsage } from '#ports/chunk-store.ts';
@@ -38,9 +39,10 @@ export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage 
   }
   const share = sampled / Math.max(1, shards.length) || 1;
   const disk = layout.host.statfsSync(layout.dir);
-  const quotaBytes = options.quotaBytes ?? (disk.blocks * disk.bsize) / 2;
-  const ballastBytes = options.ballastBytes ?? defaultKeepFreeBytes(disk);
-  const freeBytes = disk.bavail * disk.bsize;
+  const ledger = ledgerOf(disk);
+  const quotaBytes = options.quotaBytes ?? defaultQuotaOf(ledger);
+  const ballastBytes = options.ballastBytes ?? reserveFor('backup', ledger);
+  const { freeBytes } = ledger;
   const usedBytes = Math.round(seenBytes / share);
   return {
     usedBytes,
@@ -77,12 +79,32 @@ export class Quota {
         usage.freeBytes - usage.ballastBytes,
       );
       this.#ballastBytes = usage.ballastBytes;
-      if (available < size) throw full(usage);
+      if (available < size) {
+        announceRefusal(this.#layout.dir);
+        throw full(usage);
+      }
       // Other threads write too, so measure more often as space runs out.
       this.#granted = Math.max(size, Math.min(available / 8, REMEASURE_BYTES));
     }
     this.#granted -= size;
   }
+}
+
+/** Many threads write chunks, and the agent makes room for all of them. */
+const REFUSALS = 'task-org chunk refusals';
+
+function announceRefusal(dir: string): void {
+  const channel = new BroadcastChannel(REFUSALS);
+  channel.postMessage(dir);
+  channel.close();
+}
+
+/** Calls `listener` with the directory of a store whenever a thread of this process refuses a chunk for lack of space. */
+export function watchRefusals(listener: (dir: string) => void): { close(): void } {
+  const channel = new BroadcastChannel(REFUSALS);
+  channel.onmessage = ({ data }) => listener(String(data));
+  channel.unref();
+  return channel;
 }
 
 function full(usage: ChunkUsage): TaskOrgError {

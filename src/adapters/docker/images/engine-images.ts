@@ -23,7 +23,8 @@ export async function listImages(api: EngineApi, signal: AbortSignal): Promise<r
     return permanent.map(({ Id, Size, RepoTags }) => ({
       id: Id,
       sizeBytes: Size,
-      references: (RepoTags ?? []).filter((tag) => !tag.startsWith('<none>')),
+      // containerd's store lists names with a digest here too, which other stores leave out.
+      references: (RepoTags ?? []).filter((tag) => !tag.startsWith('<none>') && !tag.includes('@')),
     }));
   } catch (error) {
     throw runtimeFailed(error, 'images');

@@ -63,6 +63,11 @@ export async function pullImage(
     signal.throwIfAborted();
     if (cause instanceof TaskOrgError) throw cause;
     const reason = (cause as Error).message.replace(/^\(HTTP code \d+\) [^-]*- /, '').trim();
+    if (/no space left|quota exceeded/i.test(reason)) {
+      const hint = "free some space on the engine's disk; docker image prune removes unused images";
+      const full = new TaskOrgError('disk_full', reason, { cause });
+      throw new TaskOrgError('image_missing', `cannot pull ${reference}: ${reason}`, { cause: full, hint });
+    }
     const advice = DENIED.test(reason)
       ? `check the name, or run docker login ${registryOf(reference)} on this machine as the peer's user`
       : 'check the name and the network, or docker load the image on any machine';

@@ -1,5 +1,5 @@
 import { createImageCatalog } from '#adapters/docker/images/image-catalog.ts';
-import { freeShareForImages } from '#adapters/docker/images/engine-disk.ts';
+import { engineDirectories } from '#adapters/docker/images/engine-directories.ts';
 import { imagesOfContainers, imageUsers } from '#adapters/docker/images/image-users.ts';
 import { EngineApi } from '#adapters/docker/engine-api.ts';
 import { removalRoute, replicaImageRoute } from './routes-stacks.ts';
@@ -38,7 +38,7 @@ import { dockerClient } from '#adapters/docker/docker-client.ts';
 import { imageChecks, isChecked, scheduleProblem, viewUpdate } from './core/updates.ts';
 import { updateRoutes } from './routes-updates.ts';
 import { createUpdateChecks } from './service/update-checks.ts';
-import { releaseKeptImages } from './service/kept-images.ts';
+import { createImageSpace } from './service/image-space.ts';
 import { registryDigest } from '#adapters/docker/images/registry.ts';
 
 export interface ImageService extends FeatureService {
@@ -51,7 +51,8 @@ export interface ImageService extends FeatureService {
 }
 
 function startCleanup(
-  deps: Omit<CleanupDependencies, 'imagesOfContainers' | 'freeShare' | 'mayExpire'> & Pick<FeatureContext, 'clock'>,
+  deps: Omit<CleanupDependencies, 'imagesOfContainers' | 'mayExpire'> & Pick<FeatureContext, 'clock'>,
+  keeper: AgentBlobs['space'],
 ) {
   const { driver, clock, log, keepUnusedMs } = deps;
   const api = new EngineApi();
@@ -59,19 +60,22 @@ function startCleanup(
     ...deps,
     mayExpire: localExpiry(driver.peer, clock),
     imagesOfContainers: (signal) => imagesOfContainers(api, signal),
-    freeShare: (signal, comingBytes) => freeShareForImages(api, signal, comingBytes),
   };
+  const hasEngine = (): boolean => driver.peer.facts().get(driver.peer.self)?.runtimes.includes('docker') === true;
+  const space = createImageSpace(cleanup, keeper, async (signal) =>
+    hasEngine() ? engineDirectories(api, signal) : [],
+  );
   const onError = (error: unknown): void => log.warn({ error: String(error) }, 'looking for unused images failed');
   const { signal, stop } = startRounds(
     { clock, pauseMs: Math.min(CLEANUP_EVERY_MS, keepUnusedMs) },
     async () => {
-      if (!driver.peer.facts().get(driver.peer.self)?.runtimes.includes('docker')) return;
+      if (!hasEngine()) return;
       await cleanUpImages(cleanup, signal);
-      await releaseKeptImages(cleanup, signal);
+      await space.keepSpare(signal);
     },
     onError,
   );
-  return { stop, makeRoom: (outer: AbortSignal) => releaseKeptImages(cleanup, outer, true).catch(onError) };
+  return { stop, withRoom: space.withRoom };
 }
 
 const SCHEDULE_ROUND = { pauseMs: 10_000, retryMs: 300_000 };
@@ -87,14 +91,25 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const digests = createRegistryDigests({ catalog, mayPull, clock });
   const fetched = new FetchedImages(deps.dataDir, imageStore, log);
   const common = { driver, peer, transport, imageStore, catalog, mayPull, clock, log, onChanged };
-  const cleanup = startCleanup({ ...common, fetched, keepUnusedMs });
-  const fetcher = createImageFetcher({ ...common, fast, registry, onArrived: onChanged, onPulled: digests.pulled });
+  const cleanup = startCleanup({ ...common, fetched, keepUnusedMs }, blobs.space);
+  const makingRoom: ImageStore = {
+    ...imageStore,
+    pull: (image, signal, ...rest) => cleanup.withRoom(signal, () => imageStore.pull(image, signal, ...rest)),
+    prepare: (image, signal) => cleanup.withRoom(signal, () => imageStore.prepare(image, signal)),
+  };
+  const fetcher = createImageFetcher({
+    ...common,
+    imageStore: makingRoom,
+    fast,
+    registry,
+    onArrived: onChanged,
+    onPulled: digests.pulled,
+  });
   const bring: ImageFetcher['bring'] = (image, signal, onProgress, platform) =>
     fetched.track(image, 'peer', signal, () => fetcher.bring(image, signal, onProgress, platform));
   const pull: ImageStore['pull'] = (image, signal, onPercent) =>
     fetched.track(image, 'peer', signal, async () => {
-      await cleanup.makeRoom(signal);
-      await imageStore.pull(image, signal, onPercent);
+      await makingRoom.pull(image, signal, onPercent);
       await digests.pulled(image, signal);
     });
   const tagFor =
@@ -109,12 +124,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     if (version !== undefined) fetched.markUsed(version.id);
     return version;
   };
-  const remote = createImageOperations({
-    ...common,
-    fetcher: {
-      bring: (image, signal, ...rest) => cleanup.makeRoom(signal).then(() => fetcher.bring(image, signal, ...rest)),
-    },
-  });
+  const remote = createImageOperations({ ...common, fetcher });
   const tags = createImageTags({
     ...common,
     // A tag that `image push` creates is the user's.

@@ -6,7 +6,7 @@ import { dockerClient } from '#adapters/docker/docker-client.ts';
 import { EngineApi } from '#adapters/docker/engine-api.ts';
 import { listenError } from '#adapters/host/listen-error.ts';
 import { runProgram } from '#adapters/process/run-program.ts';
-import { shortageOf } from '#model/disk-space.ts';
+import { shortageOf } from '#core/space/ledger.ts';
 import { isEngineDenied, isEngineSlow } from '#adapters/docker/engine-outage.ts';
 import { canAccess, readText } from '#adapters/host/sysfs.ts';
 import { cgroupMounts, cgroupsOf, directoryOf } from '#adapters/process/cgroup-fs.ts';

@@ -32,15 +32,20 @@ const ASK_TIMEOUT_MS = 10_000;
 const COPIES = 2;
 const isInstallation = checker(Installation);
 
-async function ownInstallation(ctx: FeatureContext): Promise<Installation> {
+async function ownInstallation(ctx: FeatureContext, { space }: BlobService): Promise<Installation> {
   const installation = (await import('./prepare.ts')).describeInstallation(ctx);
   const { findShortage, needsOf } = await import('./space.ts');
-  const shortage = installation.format && findShortage(ctx, needsOf(ctx, installation.format, 2));
+  const needs = installation.format && needsOf(ctx, installation.format, 2);
+  const shortage = needs && findShortage(ctx, needs, undefined, (await space.planned()).reclaimableBytes);
   return { ...installation, ...(shortage && { shortage }) };
 }
 
-export const answerInstallation = (ctx: FeatureContext, method: string): Promise<Uint8Array> | undefined =>
-  method === ASK_INSTALLATION ? ownInstallation(ctx).then(encodeCbor) : undefined;
+export const answerInstallation = (
+  ctx: FeatureContext,
+  blobs: BlobService,
+  method: string,
+): Promise<Uint8Array> | undefined =>
+  method === ASK_INSTALLATION ? ownInstallation(ctx, blobs).then(encodeCbor) : undefined;
 
 export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext, blobs: BlobService): void {
   const { driver } = ctx;
@@ -79,7 +84,7 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
       const arch = peer.facts().get(nodeId)?.arch;
       const installation =
         nodeId === peer.self
-          ? await ownInstallation(ctx)
+          ? await ownInstallation(ctx, blobs)
           : isThere(peer)(nodeId) &&
             (await tryAsk(ctx.transport, nodeId, ASK_INSTALLATION, isInstallation, { timeoutMs: ASK_TIMEOUT_MS }));
       return { name, ...(arch && { arch }), ...(installation && { installation }) };
@@ -100,7 +105,7 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
         const signal = whileWaited(reply);
         const { verified } = await import('#features/cluster/local-install/client.ts');
         const { ARCHIVE_BYTES, expectSpace } = await import('./space.ts');
-        expectSpace(ctx, [{ dir: ctx.dataDir, bytes: 2 * ARCHIVE_BYTES }]);
+        await expectSpace(ctx, blobs.space, [{ dir: ctx.dataDir, bytes: 2 * ARCHIVE_BYTES }], signal);
         const { root, holders } = await blobs.inScratch([STORED_FILE.part], async (parts) => {
           const dir = parts[0]?.path ?? '';
           await mkdir(dir, { recursive: true });

@@ -48,7 +48,7 @@ export function createUpgradeService(ctx: FeatureContext, blobs: BlobService): F
   return {
     problems,
     routes: (app, api) => upgradeRoutes(app, api, ctx, blobs),
-    onRequest: (method) => answerInstallation(ctx, method),
+    onRequest: (method) => answerInstallation(ctx, blobs, method),
     start: () => {
       ctx.notices.subscribe(({ type }) => type === 'records-changed' && follow());
       follow();

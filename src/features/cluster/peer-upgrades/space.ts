@@ -3,9 +3,11 @@ import { tmpdir } from 'node:os';
 import { dirname } from 'node:path';
 import { PACKAGE_DIR } from '#adapters/host/own-release.ts';
 import { runProgram } from '#adapters/process/run-program.ts';
-import { type DiskSpace, defaultKeepFreeBytes, lowBytesOf } from '#model/disk-space.ts';
+import { ledgerOf, reserveFor } from '#core/space/ledger.ts';
+import type { DiskSpace } from '#model/disk-space.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
+import type { SpaceKeeper } from '#storage/blobs/space-keeper.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { releasesDir } from '#features/cluster/local-install/client.ts';
 import type { Format } from '#features/cluster/local-install/model.ts';
@@ -55,20 +57,31 @@ const spaceAt = (dir: string): DiskSpace => (existsSync(dir) ? statfsSync(dir) :
 /** Device numbers would not do: subvolumes, datasets and overlays have their own, but share their space. */
 const mayShareSpace = (a: DiskSpace, b: DiskSpace): boolean => a.blocks === b.blocks || a.bavail === b.bavail;
 
-/** Describes each disk whose reserve the needs would use. Undefined if there is none. */
-export function findShortage(ctx: Context, needs: readonly Need[], statfs = spaceAt): string | undefined {
+function byDisk(ctx: Context, needs: readonly Need[], statfs: typeof spaceAt) {
   const measured = needs.map((need) => ({ ...need, disk: statfs(need.dir) }));
   const disks = Map.groupBy(
     measured,
     ({ disk }) => measured.find((one) => mayShareSpace(one.disk, disk))?.disk ?? disk,
   );
-  const shortages = [...disks].flatMap(([disk, parts]) => {
+  return [...disks].map(([disk, parts]) => {
     const dirs = parts.map(({ dir }) => dir);
-    const setting = ctx.settings.data.keepFreeBytes || defaultKeepFreeBytes(disk);
+    const ledger = ledgerOf(disk, ctx.settings.data.keepFreeBytes);
     // A large setting is meant for the data's disk, and may be more than another disk's size.
-    const wanted = dirs.includes(ctx.dataDir) ? setting : Math.min(setting, defaultKeepFreeBytes(disk));
-    const kept = Math.max(wanted, lowBytesOf(disk));
-    const [needed, free] = [parts.reduce((sum, { bytes }) => sum + bytes, 0), disk.bavail * disk.bsize];
+    const limit = dirs.includes(ctx.dataDir) ? Number.POSITIVE_INFINITY : reserveFor('upgrade', ledgerOf(disk));
+    const kept = Math.min(reserveFor('upgrade', ledger), limit);
+    return { dirs, kept, free: ledger.freeBytes, needed: parts.reduce((sum, { bytes }) => sum + bytes, 0) };
+  });
+}
+
+/** Describes each disk whose reserve the needs would use. Undefined if there is none. `reclaimableBytes` are on the data's disk. */
+export function findShortage(
+  ctx: Context,
+  needs: readonly Need[],
+  statfs = spaceAt,
+  reclaimableBytes = 0,
+): string | undefined {
+  const shortages = byDisk(ctx, needs, statfs).flatMap(({ dirs, kept, needed, ...disk }) => {
+    const free = disk.free + (dirs.includes(ctx.dataDir) ? reclaimableBytes : 0);
     if (free >= needed + kept) return [];
     const size = (bytes: number): string => formatBytes(Math.ceil(bytes / MIB) * MIB);
     return (
@@ -79,7 +92,15 @@ export function findShortage(ctx: Context, needs: readonly Need[], statfs = spac
   return shortages.join('; ') || undefined;
 }
 
-export function expectSpace(ctx: Context, needs: readonly Need[]): void {
+/** Makes room on the data's disk, and throws disk_full if a disk still lacks it. */
+export async function expectSpace(
+  ctx: Context,
+  space: Pick<SpaceKeeper, 'makeRoom'>,
+  needs: readonly Need[],
+  signal: AbortSignal,
+): Promise<void> {
+  const own = byDisk(ctx, needs, spaceAt).find(({ dirs }) => dirs.includes(ctx.dataDir));
+  if (own !== undefined) await space.makeRoom({ use: 'upgrade', bytes: own.needed }, signal);
   const shortage = findShortage(ctx, needs);
   if (shortage) throw new TaskOrgError('disk_full', shortage, { hint: SPACE_HINT });
 }

@@ -46,7 +46,7 @@ async function prepare(
   for (const left of [trialDir(ctx.dataDir), join(releasesDir(), `${release.id}.new`)])
     await rm(left, { recursive: true, force: true });
   const archives = stored.holders.includes(ctx.driver.peer.self) ? 1 : 2;
-  expectSpace(ctx, needsOf(ctx, format, archives));
+  await expectSpace(ctx, blobs.space, needsOf(ctx, format, archives), signal);
   try {
     await blobs.get({ root, holders: [...stored.holders, ...machinesIn(state, 'upgraded')] }, signal);
   } catch (error) {
@@ -55,7 +55,7 @@ async function prepare(
   }
   await blobs.trees.restore(root, [{ name: STORED_FILE.part, path: trialDir(ctx.dataDir) }], signal);
   const file = join(trialDir(ctx.dataDir), STORED_FILE.name);
-  expectSpace(ctx, needsOf(ctx, format, 0, await unpackedBytes(file, format)));
+  await expectSpace(ctx, blobs.space, needsOf(ctx, format, 0, await unpackedBytes(file, format)), signal);
   const dir = await unpack(file, format, release.id, signal);
   await testStart(dir, join(ctx.dataDir, 'run', 'upgrade-test.pid'), timeoutMs, signal);
   writeTrial(ctx.dataDir, { id, release: release.id, dir, timeoutMs, ...(format === 'deb' && { deb: file }) });

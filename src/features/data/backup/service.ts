@@ -56,6 +56,7 @@ const SAVE_CHECKS_MS = 600_000;
 export interface BackupService extends FeatureService {
   /** Shared by all background checks of this machine. */
   readonly budget: ReadingBudget;
+  readonly space: AgentBlobs['space'];
   readonly drills: AgentDrills;
   readonly remote: RemoteData;
   /** Counts the comparisons of local data with its backup, for the metrics. */
@@ -138,6 +139,7 @@ export async function createBackupService(
   const started = Promise.withResolvers<ApiContext>();
   return {
     budget,
+    space: blobs.space,
     drills,
     remote,
     dataChecks: ctx.reuse.counts,

@@ -1,4 +1,5 @@
-import { type DiskSpace, reserveBytesOf, shortageOf } from '#model/disk-space.ts';
+import { reserveFileBytes, shortageOf } from '#core/space/ledger.ts';
+import type { DiskSpace } from '#model/disk-space.ts';
 import type { CheckResult } from '#model/machine-faults.ts';
 import type { Clock } from '#ports/clock.ts';
 import type { Log } from '#ports/log.ts';
@@ -50,7 +51,7 @@ export function createDiskChecks(deps: DiskDeps): { readonly checks: MachineChec
     // Only with space to spare, so that taking it cannot fill the disk.
     if (clock.mono() < reserveAt || shortageOf(disk, true) !== undefined) return;
     reserveAt = clock.mono() + RESERVE_RETRY_MS;
-    await deps.takeReserve(reserveBytesOf(disk), signal).catch(notAllocated);
+    await deps.takeReserve(reserveFileBytes(disk), signal).catch(notAllocated);
   }
 
   async function checkSpace(signal: AbortSignal): Promise<CheckResult> {

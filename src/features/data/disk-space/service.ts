@@ -3,6 +3,9 @@ import { join } from 'node:path';
 import { Type } from 'typebox';
 import { currentStoreLog, preallocateStoreLog, releaseReserve, takeReserve } from '#adapters/data-dir/reserve.ts';
 import { isReadOnly } from '#adapters/host/read-only.ts';
+import { needOfDisk } from '#core/space/give-way.ts';
+import { roomFor } from '#core/space/ledger.ts';
+import { startRounds } from '#services/rounds.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker } from '#model/record-schemas.ts';
@@ -18,6 +21,7 @@ import type { UsageSources } from './usage.ts';
 
 /** How often the engine is asked for its directory: while that is unknown, and afterwards. */
 const ASK_ENGINE_MS = { unknown: 10_000, known: 600_000 } as const;
+const WATCH_MS = { usual: 3_000, inVain: 30_000 } as const;
 const ENGINE_TIMEOUT_MS = 5_000;
 const METHOD_USAGE = 'disk.usage';
 const USAGE_TIMEOUT_MS = 8_000;
@@ -57,6 +61,23 @@ export function createDiskService(ctx: FeatureContext, sources: UsageSources): F
   });
   driver.onStoreStall(onStoreStall);
 
+  const { space } = sources.blobs;
+  /** By directory: nothing could give way there, and it is not tried again before this time. */
+  const restUntil = new Map<string, number>();
+  async function keepDisksFromFilling(): Promise<void> {
+    for (const dir of [dataDir, ...engineDirs]) {
+      // An engine's directory may be closed to this user.
+      const ledger =
+        clock.mono() < (restUntil.get(dir) ?? 0) ? undefined : await space.ledger(dir).catch(() => undefined);
+      const need = ledger && { ...needOfDisk(ledger), dir };
+      if (need && roomFor(need.use, ledger) < need.bytes && !(await space.makeRoom(need, watch.signal)))
+        restUntil.set(dir, clock.mono() + WATCH_MS.inVain);
+    }
+  }
+  const watch = startRounds({ clock, pauseMs: WATCH_MS.usual }, keepDisksFromFilling, (error) =>
+    log.debug({ error: String(error) }, 'the space of the disks was not checked'),
+  );
+
   async function ownUsage(): Promise<DiskUsage> {
     report ??= import('./usage.ts').then(({ createUsageReport }) => createUsageReport(ctx, sources));
     return await (await report)();
@@ -73,7 +94,13 @@ export function createDiskService(ctx: FeatureContext, sources: UsageSources): F
 
   return {
     checks,
-    views: { backupRoomBytes: async (node) => (await usageOf(node)).usage?.backupRoomBytes },
+    stop: watch.stop,
+    views: {
+      plannedRoom: async (node) => {
+        const { usage } = await usageOf(node);
+        return usage ? { ...usage, backupRoomBytes: usage.plannedBackupRoomBytes ?? usage.backupRoomBytes } : undefined;
+      },
+    },
     onRequest: (method) => (method === METHOD_USAGE ? ownUsage().then(encodeCbor) : undefined),
     routes: (app) => {
       app.get(

@@ -1,3 +1,4 @@
+import type { Kind } from '#core/space/give-way.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { DataSetUsage, DiskUsage, MachineUsage } from './schemas.ts';
 
@@ -23,6 +24,7 @@ const DISK_COLUMNS: Record<string, (usage: DiskUsage) => string> = {
   Size: ({ sizeBytes }) => formatBytes(sizeBytes),
   Free: ({ freeBytes }) => formatBytes(freeBytes),
   ...DATA_COLUMNS,
+  Trash: ({ trashBytes = 0 }) => estimate(trashBytes),
   Images: ({ imageBytes }) => (imageBytes === null ? UNKNOWN : formatBytes(imageBytes)),
   Logs: (usage) => counted(usage.logBytes, usage),
   Other: (usage) => counted(usage.otherBytes, usage),
@@ -35,6 +37,25 @@ export const MACHINE_COLUMNS: Record<string, (machine: MachineUsage) => string> 
   ]),
 );
 
+const KINDS: Record<Kind, string> = {
+  standby: 'standbys',
+  'unused-image': 'unused images',
+  'earlier-image': 'earlier images',
+  'previous-image': 'images for a rollback',
+  trash: 'the trash',
+  'surplus-copy': 'surplus backups',
+};
+
+/** A machine of release 0.7.0 has no such line. */
+function ledgerNote({ name, usage }: MachineUsage): string[] {
+  if (usage?.keepFreeBytes === undefined) return [];
+  const { backupRoomBytes, keepFreeBytes, promisedBytes = 0, givesWay = [] } = usage;
+  const room = `${name} has room for ${formatBytes(backupRoomBytes)} of backups, and keeps ${formatBytes(keepFreeBytes)} free.`;
+  const promised = promisedBytes > 0 ? ` It has promised ${formatBytes(promisedBytes)} to a write.` : '';
+  const order = givesWay.map(({ kind, bytes }) => `${KINDS[kind as Kind] ?? 'other data'} (${estimate(bytes)})`);
+  return [`${room}${promised}${order.length > 0 ? ` When it needs space, it deletes ${order.join(', then ')}.` : ''}`];
+}
+
 /** The lines below the table. */
 export function usageNotes(machines: readonly MachineUsage[]): string[] {
   const notes = machines.flatMap(({ name, usage }) => {
@@ -46,5 +67,9 @@ export function usageNotes(machines: readonly MachineUsage[]): string[] {
       ? `${name} begins to free the space of removed data ${when}.`
       : `${name} frees ${estimate(bytes)} ${when}, unless a new backup needs it.`;
   });
-  return [...notes, '~ is an estimate, and > a lower bound. Images, logs and other files are counted once a minute.'];
+  return [
+    ...notes,
+    ...machines.flatMap(ledgerNote),
+    '~ is an estimate, and > a lower bound. Images, logs and other files are counted once a minute.',
+  ];
 }

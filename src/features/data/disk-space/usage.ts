@@ -1,12 +1,15 @@
-import { lstat, opendir, statfs } from 'node:fs/promises';
+import { lstat, opendir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { localDataIn } from '#adapters/data-dir/local-data.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
+import { GIVE_WAY_ORDER } from '#core/space/give-way.ts';
+import { reserveFor } from '#core/space/ledger.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
+import { plannedBackupRoom } from '#storage/blobs/space-keeper.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { type DataSetUsage, type DiskUsage, MAX_LISTED_SETS } from './schemas.ts';
@@ -24,7 +27,7 @@ const LOGS = ['logs', 'job-logs', 'peer.log', 'peer.log.1'];
 const NOT_WALKED = ['chunks', 'replicated', 'volumes', 'work', 'branches', 'mounts', 'run'];
 
 export interface UsageSources {
-  readonly blobs: Pick<BlobService, 'usage' | 'pendingRelease'>;
+  readonly blobs: Pick<BlobService, 'usage' | 'pendingRelease' | 'space'>;
   /** The copies of replicated volumes on this disk. */
   copies(): Promise<readonly { readonly set: DataSetId | undefined; readonly dir: string }[]>;
 }
@@ -46,8 +49,11 @@ export function createUsageReport(ctx: FeatureContext, sources: UsageSources): (
   return async () => {
     if (slow === undefined || clock.mono() - slow.at > REUSE_MS) slow = { at: clock.mono(), figures: measureRest(ctx) };
     const { at, figures } = slow;
-    const [disk, store, stamps, copies] = await Promise.all([
-      statfs(dataDir),
+    const { space } = sources.blobs;
+    const [ledger, planned, items, store, stamps, copies] = await Promise.all([
+      space.ledger(),
+      space.planned(),
+      space.reclaimable(GIVE_WAY_ORDER, AbortSignal.timeout(ENGINE_TIMEOUT_MS)),
       sources.blobs.usage(new AbortController().signal),
       localDataIn(dataDir, log).stamps(),
       sources.copies(),
@@ -60,9 +66,17 @@ export function createUsageReport(ctx: FeatureContext, sources: UsageSources): (
     const storedBytes = Math.max(0, store.usedBytes - (freeing?.bytes ?? 0));
     const branchBytes = Math.min(total.branchBytes, storedBytes);
     return {
-      sizeBytes: disk.blocks * disk.bsize,
-      freeBytes: disk.bavail * disk.bsize,
+      sizeBytes: ledger.sizeBytes,
+      freeBytes: ledger.freeBytes,
       backupRoomBytes: store.availableBytes,
+      keepFreeBytes: Math.round(reserveFor('backup', ledger)),
+      promisedBytes: ledger.promisedBytes ?? 0,
+      reclaimableBytes: planned.reclaimableBytes,
+      plannedBackupRoomBytes: plannedBackupRoom(store, planned),
+      givesWay: GIVE_WAY_ORDER.map((kind) => ({
+        kind,
+        bytes: items.reduce((bytes, item) => bytes + (item.kind === kind && !item.isFreeing ? item.bytes : 0), 0),
+      })).filter(({ bytes }) => bytes > 0),
       ...total,
       backupBytes: storedBytes - branchBytes,
       branchBytes,

@@ -1,3 +1,4 @@
+import { plannedBackupRoom } from '#storage/blobs/space-keeper.ts';
 import { type Static, Type } from 'typebox';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
 import { chunkId, type DataSetId, dataSetOf, newestBackup, type TakenBackup } from '#model/backups.ts';
@@ -18,7 +19,7 @@ import { FRAMES_TYPE, readSnapshot } from './import-frames.ts';
 
 export const FramesBody = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
 export interface SnapshotDeps {
-  readonly blobs: Pick<AgentBlobs, 'foreign' | 'usage' | 'keepCopies'>;
+  readonly blobs: Pick<AgentBlobs, 'foreign' | 'usage' | 'space' | 'keepCopies'>;
 }
 type Context = ApiContext & SnapshotDeps;
 
@@ -39,10 +40,14 @@ export function stagingRoutes(app: Routes, ctx: Context): void {
     '/import/space',
     route('admin', 'Free space for an import on this machine', ImportSpace),
     async (_request, reply) => {
-      const { availableBytes, usedBytes, freeBytes, ballastBytes } = await ctx.blobs.usage(whileWaited(reply));
+      const [store, planned] = await Promise.all([ctx.blobs.usage(whileWaited(reply)), ctx.blobs.space.planned()]);
+      const { usedBytes, freeBytes, ballastBytes } = store;
       // Without backups, what the store holds is from an earlier attempt, and is not stored twice.
-      const reusable = ctx.driver.peer.state().dataSets.size === 0 ? usedBytes : 0;
-      return { availableBytes: availableBytes + reusable, freeBytes: Math.max(0, freeBytes - ballastBytes) };
+      const reusable = ctx.driver.peer.state().dataSets.size === 0 ? Math.max(0, usedBytes - planned.storeBytes) : 0;
+      return {
+        availableBytes: plannedBackupRoom(store, planned) + reusable,
+        freeBytes: Math.max(0, freeBytes + planned.reclaimableBytes - ballastBytes),
+      };
     },
   );
   app.post(

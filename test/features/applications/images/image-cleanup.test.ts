@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { createState } from '#core/state/snapshot.ts';
 import { FetchedImages } from '#features/applications/images/service/fetched-images.ts';
-import { cleanUpImages } from '#features/applications/images/service/image-cleanup.ts';
+import { cleanUpImages, unusedImageItems } from '#features/applications/images/service/image-cleanup.ts';
 import { pinnedReference } from '#model/image-pin.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 import { pinned } from '#test/fixtures/image-versions.ts';
@@ -41,23 +41,23 @@ function machine() {
     world.onRead();
     return { ok: world.isCurrent };
   };
-  const pass = () =>
-    cleanUpImages(
-      {
-        driver: { peer: { state: () => state, pending: () => new Map() }, readCurrent },
-        imageStore,
-        catalog: { untag },
-        fetched,
-        imagesOfContainers: async () => world.containers,
-        freeShare: async () => world.free,
-        keepUnusedMs: WEEK,
-        mayExpire: () => true,
-        onChanged: () => {},
-        clock: { mono: () => world.mono, wall: () => world.wall },
-        log: SILENT_LOG,
-      } as unknown as Parameters<typeof cleanUpImages>[0],
-      SIGNAL,
-    );
+  const deps = () =>
+    ({
+      driver: { peer: { state: () => state, pending: () => new Map() }, readCurrent },
+      imageStore,
+      catalog: { untag },
+      fetched,
+      imagesOfContainers: async () => world.containers,
+      keepUnusedMs: WEEK,
+      mayExpire: () => true,
+      onChanged: () => {},
+      clock: { mono: () => world.mono, wall: () => world.wall },
+      log: SILENT_LOG,
+    }) as unknown as Parameters<typeof cleanUpImages>[0];
+  async function pass(): Promise<void> {
+    await cleanUpImages(deps(), SIGNAL);
+    if (world.free < 0.15) for (const { release } of await unusedImageItems(deps(), SIGNAL)) await release(SIGNAL);
+  }
   return {
     dir,
     ids,

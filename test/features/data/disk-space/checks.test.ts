@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { isStoppedByErrors } from '#adapters/host/read-only.ts';
 import { createDiskChecks } from '#features/data/disk-space/checks.ts';
-import { type DiskSpace, shortageOf } from '#model/disk-space.ts';
+import { shortageOf } from '#core/space/ledger.ts';
+import type { DiskSpace } from '#model/disk-space.ts';
 import { monoMs } from '#model/ids.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 import type { DiskRefusal } from '#ports/store.ts';

@@ -8,6 +8,7 @@ import { dataSetOf } from '#model/backups.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 import { assign, commit, taken } from '#test/core/state/fixtures.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
+import { keeperOf } from '#test/fixtures/space.ts';
 
 const MIB = 2 ** 20;
 
@@ -34,6 +35,7 @@ it('counts allocated blocks, takes backups from the records, and never shows an 
   const usage = await createUsageReport(ctx as never, {
     blobs: {
       usage: async () => ({ usedBytes: 700, availableBytes: 9 }) as never,
+      space: keeperOf(1000, () => 100),
       pendingRelease: () => ({ bytes: 200, inMs: 300_000 }),
     },
     copies: async () => [{ set: dataSetOf('lib', 0), dir: join(dataDir, 'replicated') }],

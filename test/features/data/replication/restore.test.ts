@@ -108,11 +108,13 @@ describe('the check before the stop', () => {
     size: number;
     volume: object;
     disks: Record<string, number>;
+    /** What can give way on each machine. A machine without an entry runs an earlier release. */
+    trash: Record<string, number>;
     dead: NodeId[];
     backupError: Error;
     fetchError: Error;
   }>;
-  function contextFor({ size = 1024, volume = {}, disks = {}, dead = [], backupError, fetchError }: Facts) {
+  function contextFor({ size = 1024, volume = {}, disks = {}, trash = {}, dead = [], backupError, fetchError }: Facts) {
     const { driver } = clusterAt(13, {
       dead,
       spec: { replication: { copies: 2, minCopies: 1, sizeBytes: size * MIB } },
@@ -123,8 +125,15 @@ describe('the check before the stop', () => {
         fetchError ? Promise.reject(fetchError) : mode === 'whole' ? WHOLE : DIFFERENCE,
       freeSpace: async (_set: string, node: NodeId) => ({
         disk: { bytes: (disks[node] ?? 200) * MIB },
+        reclaimableBytes: (trash[node] ?? 0) * MIB,
         ...(node === N1 && { volume: { ...VOLUME, ...volume } }),
       }),
+      makeRoom: async ({ bytes }: { bytes: number }, node: NodeId) => {
+        if (trash[node] === undefined) throw new TaskOrgError('refused', 'unknown method');
+        const mib = (disks[node] ?? 200) + trash[node];
+        if (mib * MIB >= bytes) [disks[node], trash[node]] = [mib, 0];
+        return await data.freeSpace(SET, node);
+      },
     };
     return { driver, data, self: driver.peer.self, log: { warn: () => {} } } as never;
   }
@@ -154,6 +163,15 @@ describe('the check before the stop', () => {
   ])('names the limit: %j', async (facts, message) => {
     const refusal = { code: 'refused', message: expect.stringMatching(message) };
     await expect(prepareRestore(contextFor(facts), SET, TARGET)).rejects.toMatchObject(refusal);
+  });
+
+  test.each<[string, Facts, boolean, object]>([
+    ['on the machine that lacks room', { disks: { n2: 49 }, trash: { n1: 9, n2: 9 } }, true, { n1: 9, n2: 0 }],
+    ['nowhere if a copy cannot fit', { disks: { n1: 45, n2: 1 }, trash: { n1: 9, n2: 9 } }, false, { n1: 9, n2: 9 }],
+    ['on one machine for a new volume', { backupError: full, trash: { n2: 700, n3: 800 } }, true, { n2: 700, n3: 0 }],
+  ])('has the trash give way %s', async (_, facts, fits, left) => {
+    const done = prepareRestore(contextFor(facts), SET, TARGET).then(() => true);
+    expect([await done.catch(() => false), facts.trash]).toEqual([fits, left]);
   });
 
   test('takes no backup of a task that is down for its clients, and still checks the space', async () => {

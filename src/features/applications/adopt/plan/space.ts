@@ -1,6 +1,7 @@
 import { stat, statfs } from 'node:fs/promises';
 import type { ApiClient } from '#client/api-client.ts';
-import { describeSpaceNeeds, LIVE_RESERVE_BYTES, spaceNeeds } from '#core/backup/space-needs.ts';
+import { describeSpaceNeeds, spaceNeeds } from '#core/backup/space-needs.ts';
+import { type Ledger, ledgerOf, roomFor } from '#core/space/ledger.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import type { NodeLoad, NodeResources } from '#model/facts.ts';
@@ -35,16 +36,14 @@ export interface Load {
   readonly to?: Machine;
 }
 
-/** Some space stays free, since Docker's containers go on writing. A replicated volume stalls at a little less free space. */
-const spaceOf = (freeBytes: number, diskBytes: number) => ({
-  freeBytes,
-  roomBytes: freeBytes - Math.min(LIVE_RESERVE_BYTES, Math.floor(diskBytes / 8)),
+/** Some space stays free, since Docker's containers go on writing. */
+const spaceOf = (ledger: Ledger): Pick<Machine, 'freeBytes' | 'roomBytes'> => ({
+  freeBytes: ledger.freeBytes,
+  roomBytes: roomFor('new-data', ledger),
 });
 
-export async function spaceAt(path: string): Promise<Pick<Machine, 'freeBytes' | 'roomBytes'>> {
-  const { bavail, blocks, bsize } = await statfs(path);
-  return spaceOf(bavail * bsize, blocks * bsize);
-}
+export const spaceAt = async (path: string): Promise<Pick<Machine, 'freeBytes' | 'roomBytes'>> =>
+  spaceOf(ledgerOf(await statfs(path)));
 
 export const machineName = async (client: ApiClient, node: string): Promise<string> =>
   (await client.get<Listing<NodeView>>('/v1/nodes')).items.find(({ id }) => id === node)?.name ?? node;
@@ -52,20 +51,31 @@ export const machineName = async (client: ApiClient, node: string): Promise<stri
 /** Lists the live machines that can hold data: this machine first, and then the others by descending free space. */
 export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<Machines> {
   const { items } = await client.get<Listing<NodeView>>('/v1/nodes');
+  const usages = (await client.get<Listing<MachineUsage>>('/v1/disk-usage')).items;
+  /** Standbys and the trash give way while the copy fills the disk. */
+  const withReclaimable = (machine: Machine): Machine => {
+    const bytes = usages.find(({ id }) => id === machine.id)?.usage?.reclaimableBytes ?? 0;
+    return { ...machine, freeBytes: machine.freeBytes + bytes, roomBytes: machine.roomBytes + bytes };
+  };
   const describe = ({ id, name, resources, load }: NodeView): Machine => {
     const { diskBytes = 0, canReplicate = false } = (resources as NodeResources | null) ?? {};
     const usedBytes = (load as NodeLoad | null)?.diskUsedBytes ?? 0;
-    return { id: id as NodeId, name, canReplicate, ...spaceOf(diskBytes - usedBytes, diskBytes) };
+    return {
+      id: id as NodeId,
+      name,
+      canReplicate,
+      ...spaceOf({ sizeBytes: diskBytes, freeBytes: diskBytes - usedBytes }),
+    };
   };
   const self = items.find(({ id }) => id === peer.id);
   const others = items
     .filter((node) => node !== self && node.status === 'alive' && node.role !== 'witness')
     // A machine that has just joined has not reported its disk yet, and must not count as full.
     .filter(({ resources }) => (resources as NodeResources | null)?.diskBytes !== undefined)
-    .map(describe);
+    .map((node) => withReclaimable(describe(node)));
   const canReplicate = self !== undefined && describe(self).canReplicate;
   return [
-    { id: peer.id as NodeId, name: peer.name, canReplicate, ...(await spaceAt(peer.dataDir)) },
+    withReclaimable({ id: peer.id as NodeId, name: peer.name, canReplicate, ...(await spaceAt(peer.dataDir)) }),
     ...others.sort((a, b) => b.freeBytes - a.freeBytes),
   ];
 }
@@ -147,8 +157,9 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
   for (const { spec, bytes, to = machines[0] } of loads) {
     const left = totals.map(({ machine, neededBytes }, i) => ({
       ...machine,
-      // `spaceNeeds` subtracts the reserve of a large disk.
-      freeBytes: machine.roomBytes + LIVE_RESERVE_BYTES + (i === 0 ? freedBytes : 0) - neededBytes,
+      // `roomBytes` leaves the reserve out already.
+      reserveBytes: 0,
+      freeBytes: machine.roomBytes + (i === 0 ? freedBytes : 0) - neededBytes,
       backupRoomBytes: machine.roomBytes + (i === 0 ? freedBytes : 0) - neededBytes,
       runsTask: machine.id === to.id,
     }));

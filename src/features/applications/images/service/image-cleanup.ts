@@ -7,6 +7,7 @@ import type { ImageCatalog } from '#ports/image-catalog.ts';
 import type { ImageStore, LocalImage } from '#ports/images.ts';
 import type { Log } from '#ports/log.ts';
 import type { MayExpire } from '#services/local-expiry.ts';
+import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
 import type { FetchedImages } from './fetched-images.ts';
 
 // Removes the pinned tags and the fetched images that nothing uses. README.md says why that is safe.
@@ -15,8 +16,6 @@ export const CLEANUP_EVERY_MS = 60_000;
 const KEEP_PINNED_MS = 3_600_000;
 /** Applies when the disk is short, and after a restart or a jump of the clock. It covers a submission that is under way. */
 const KEEP_AT_LEAST_MS = 600_000;
-/** The engine's disk is short when less than this share of it is free. */
-export const SHORT_SHARE = 0.15;
 const MAX_REMOVALS_PER_PASS = 200;
 
 export interface Dependencies {
@@ -26,9 +25,8 @@ export interface Dependencies {
   readonly fetched: FetchedImages;
   /** The ids of the images of all containers, running or not. */
   readonly imagesOfContainers: (signal: AbortSignal) => Promise<ReadonlySet<string>>;
-  /** `comingBytes` count as used. */
-  readonly freeShare: (signal: AbortSignal, comingBytes?: number) => Promise<number>;
   readonly keepUnusedMs: number;
+  readonly mayPull: boolean;
   readonly mayExpire: MayExpire;
   readonly onChanged: () => void;
   readonly clock: Pick<Clock, 'mono' | 'wall'>;
@@ -90,17 +88,35 @@ async function remove(deps: Dependencies, id: string, name: string, signal: Abor
   if (entry !== undefined) entry.names = entry.names.filter((one) => one !== name);
 }
 
-/** One pass. */
-export async function cleanUpImages(deps: Dependencies, signal: AbortSignal): Promise<void> {
+/** The unused images that can give way, the longest unused first. One with a name of the user's stays. */
+export async function unusedImageItems(deps: Dependencies, signal: AbortSignal): Promise<SpaceItem[]> {
+  const { fetched } = deps;
+  await fetched.load();
+  const since = ({ id }: LocalImage): number => fetched.entries.get(id)?.unusedSince ?? Number.MAX_SAFE_INTEGER;
+  return (await findUnused(deps, signal))
+    .filter((image) => {
+      const names = expiredNames(deps, image, true).map(normalizeImage);
+      return names.length > 0 && image.references.every((name) => names.includes(normalizeImage(name)));
+    })
+    .sort((a, b) => since(a) - since(b))
+    .map(({ id, sizeBytes: bytes }) => ({
+      kind: 'unused-image',
+      id,
+      bytes,
+      release: (s) => cleanUpImages(deps, s, id),
+    }));
+}
+
+/** One pass. The image `givesWay` goes before its time. Returns whether anything was removed. */
+export async function cleanUpImages(deps: Dependencies, signal: AbortSignal, givesWay?: string): Promise<boolean> {
   const { driver, fetched, log } = deps;
   await fetched.load();
   const unused = await findUnused(deps, signal);
-  const isShort = unused.length > 0 && (await deps.freeShare(signal)) < SHORT_SHARE;
+  let removals = 0;
   const expired = (images: readonly LocalImage[]) =>
-    images.flatMap((image) => expiredNames(deps, image, isShort).map((name) => ({ id: image.id, name })));
+    images.flatMap((image) => expiredNames(deps, image, image.id === givesWay).map((name) => ({ id: image.id, name })));
   // Records that are out of date could miss a task that needs the image.
   if (expired(unused).length > 0 && (await driver.readCurrent()).ok) {
-    let removals = 0;
     for (const { id, name } of expired(await findUnused(deps, signal))) {
       if (removals >= MAX_REMOVALS_PER_PASS || signal.aborted) break;
       await remove(deps, id, name, signal).then(
@@ -111,4 +127,5 @@ export async function cleanUpImages(deps: Dependencies, signal: AbortSignal): Pr
     if (removals > 0) deps.onChanged();
   }
   await fetched.save();
+  return removals > 0;
 }

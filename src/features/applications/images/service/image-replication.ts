@@ -1,3 +1,4 @@
+import { reportedLedger, roomFor } from '#core/space/ledger.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { currentPins, pinFor, pinnedReference } from '#model/image-pin.ts';
 import { canRun, lacksVariant } from '#model/platform.ts';
@@ -24,8 +25,6 @@ import type { ImageOperations } from './image-operations.ts';
 /** Short, because a task cannot fail over while its pinned image is on its own machine only. */
 const ROUND_MS = 5_000;
 const RETRY_MS = 30_000;
-/** The share of a disk that must remain free after it receives a spare copy of an image. */
-const FREE_SHARE = 0.2;
 /** Loading needs a multiple of the image's size, because the engine unpacks it while it still has the archive. */
 const DISK_FACTOR = 3;
 const BRING_MS = 1_800_000;
@@ -78,13 +77,11 @@ export function secondHolder(
 }
 
 function mayTake(view: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number): boolean {
-  const { diskBytes } = facts.resources;
-  const freeBytes = diskBytes - facts.load.diskUsedBytes;
   return (
     facts.runtimes.includes('docker') &&
     !facts.witness &&
     view.state().peers.get(facts.nodeId)?.availability === 'active' &&
-    freeBytes - sizeBytes * DISK_FACTOR > diskBytes * FREE_SHARE
+    roomFor('spare-image', reportedLedger(facts)) > sizeBytes * DISK_FACTOR
   );
 }
 

@@ -93,7 +93,7 @@ export async function planLive(
       const found = dryRun ? planned : await add();
       if (found === undefined) throw needsRestart();
       const { added, bytes, items, kept } = found;
-      if (dryRun && added > 0) await expectRoomToAdd(ctx, set, bytes, added);
+      if (dryRun && added > 0) await expectRoomToAdd(ctx, set, bytes, added, true);
       return {
         set,
         counts: { added, changed: 0, removed: 0 },

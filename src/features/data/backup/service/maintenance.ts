@@ -9,8 +9,8 @@ import { reconcileOrphanedData } from './orphaned-data.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { BackupContext } from './context.ts';
 import { removeAbandonedStaging } from './running-data.ts';
-import { createStandbys, freeStandbySpace } from './standbys.ts';
-import { createSurplusRelease } from './surplus-holders.ts';
+import { createStandbys, freeStandbySpace, standbyItems } from './standbys.ts';
+import { createSurplusRelease, surplusItems } from './surplus-holders.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
 import { isInVolume } from './volume-context.ts';
@@ -30,6 +30,8 @@ export function startMaintenance(ctx: BackupContext): { stop(): Promise<void> } 
   const trials = createTrials(ctx, signal);
   const runRound = createRounds(ctx, signal);
   let round = 0;
+  ctx.blobs.space.register({ kinds: ['standby'], list: () => standbyItems(ctx) });
+  ctx.blobs.space.register({ kinds: ['surplus-copy'], list: async () => surplusItems(ctx) });
 
   async function work(): Promise<void> {
     round++;

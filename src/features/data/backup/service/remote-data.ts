@@ -34,7 +34,7 @@ import {
   VerifiedSchema,
   Whole,
 } from '#model/record-schemas.ts';
-import { FreeSpace, RestoreNeeds, RestoreQuestion } from '#model/restore-needs.ts';
+import { FreeSpace, RestoreNeeds, RestoreQuestion, RoomQuestion } from '#model/restore-needs.ts';
 import type { Transport } from '#ports/transport.ts';
 import type { BackupProgress, TaskBackups } from '#ports/task-backups.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
@@ -350,6 +350,9 @@ export function createRemoteData(deps: {
       (question, signal) => measureRestore(ctx, question, signal),
     ),
     freeSpace: operation('data.free-space', checker(FreeSpace), (set) => freeSpace(ctx, deps.dataDir, set)),
+    makeRoom: remote('data.make-room', checker(RoomQuestion), checker(FreeSpace), ({ set, bytes }, signal) =>
+      freeSpace(ctx, deps.dataDir, set, { bytes, signal }),
+    ),
     isFinal,
     onRequest: (method, payload, signal) => handlers.get(method)?.(payload, signal).then(encode),
   };

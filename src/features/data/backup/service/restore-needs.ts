@@ -1,11 +1,10 @@
 import { statfs } from 'node:fs/promises';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import type { ChunkId, DataSetId } from '#model/backups.ts';
-import { copyReserveOf, type DiskSpace, lowBytesOf } from '#model/disk-space.ts';
+import { type Ledger, ledgerOf, roomFor } from '#core/space/ledger.ts';
 import type { FreeSpace, RestoreNeeds, RestoreQuestion, Room } from '#model/restore-needs.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { fetchDifference, withIndexes } from './restore-in-place.ts';
-import { spaceAt } from './standby-space.ts';
 import { inVolume } from './volume-context.ts';
 
 // Answers the questions that `replaceData` asks while the task still runs.
@@ -32,21 +31,32 @@ export async function measureRestore(
   return await withIndexes(ctx, { ...target, from }, signal, () => ctx.trees.measureUpdate(from, target.root, signal));
 }
 
-const roomOn = ({ bavail, bsize, files, ffree }: DiskSpace, keptBytes: number): Room => ({
-  bytes: Math.max(0, Math.floor(bavail * bsize - keptBytes)),
-  ...(files > 0 && { inodes: ffree }),
+const roomOf = (bytes: number, { inodes }: Partial<Ledger>): Room => ({
+  bytes: Math.max(0, Math.floor(bytes)),
+  ...(inodes && { inodes: inodes.free }),
 });
 
-export async function freeSpace(ctx: BackupContext, dataDir: string, set: DataSetId): Promise<FreeSpace> {
-  if (replicatedVolumes.get(ctx.peer.state(), set) === undefined) {
-    const disk = await spaceAt(statfs, (await ctx.local.stamp(set))?.parts.at(-1)?.path ?? dataDir);
-    return { disk: roomOn(disk, lowBytesOf(disk)) };
-  }
-  const space = await statfs(dataDir);
+/** With `wanted`, it first makes room for that many bytes on the disk. */
+export async function freeSpace(
+  ctx: BackupContext,
+  dataDir: string,
+  set: DataSetId,
+  wanted?: { readonly bytes: number; readonly signal: AbortSignal },
+): Promise<FreeSpace> {
+  const { space } = ctx.blobs;
+  const use = replicatedVolumes.get(ctx.peer.state(), set) === undefined ? 'files' : 'copy';
+  const dir = (use === 'files' && (await ctx.local.stamp(set))?.parts.at(-1)?.path) || dataDir;
+  if (wanted !== undefined) await space.makeRoom({ use, bytes: wanted.bytes, dir }, wanted.signal);
+  const [ledger, { reclaimableBytes }] = await Promise.all([space.ledger(dir), space.planned(dir)]);
   // A copy is one file, whatever it holds.
-  const disk = { bytes: roomOn(space, copyReserveOf(space)).bytes };
+  const disk = roomOf(roomFor(use, ledger), use === 'files' ? ledger : {});
+  const onDisk = {
+    disk,
+    reclaimableBytes: Math.max(0, Math.floor(roomFor(use, ledger) + reclaimableBytes) - disk.bytes),
+  };
   const [root, sizeBytes] = [ctx.volumes?.rootOf(set), ctx.volumes?.sizeBytesOf(set)];
-  if (!root || !sizeBytes) return { disk };
-  const volume = await statfs(root);
-  return { disk, volume: { ...roomOn(volume, 0), sizeBytes, totalInodes: volume.files } };
+  if (use === 'files' || !root || !sizeBytes) return onDisk;
+  const volume = ledgerOf(await statfs(root));
+  const totalInodes = volume.inodes?.total ?? 0;
+  return { ...onDisk, volume: { ...roomOf(volume.freeBytes, volume), sizeBytes, totalInodes } };
 }

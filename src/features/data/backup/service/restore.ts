@@ -17,6 +17,7 @@ import { formatBytes } from '#model/human-units.ts';
 import type { RestoreOptions, RestoreResult } from '#ports/data-trees.ts';
 import type { AsideData } from '#ports/local-data.ts';
 import type { Runtime } from '#ports/runtime.ts';
+import type { NeedAt } from '#storage/blobs/space-keeper.ts';
 import { inForeground } from './background-gate.ts';
 import {
   hasOtherImageVolumes,
@@ -30,8 +31,7 @@ import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts
 import { restoreInPlace } from './restore-in-place.ts';
 import { confirmLocalData, isBackground, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import { type BackupContext, epochIdFor, newestOf } from './context.ts';
-import { isLarge } from './standby-policy.ts';
-import { hasRoom } from './standby-space.ts';
+import { hasRoom, isLarge } from './standby-policy.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 import { updateStandby } from './update-standby.ts';
 
@@ -60,8 +60,16 @@ export async function restoreData(
   onProgress: (words: string) => void = () => {},
 ): Promise<RestoreOutcome> {
   const root = replica.base?.root;
-  const prepare = () => prepareData(ctx, replica, runtime, signal, onProgress);
+  const needs = () => needsOf(ctx, dataSetOf(replica.spec.name, replica.slot), replica.base?.sizeBytes);
+  const prepare = () =>
+    ctx.blobs.space.retrying(() => prepareData(ctx, replica, runtime, signal, onProgress), needs, signal);
   return await ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, prepare), onProgress);
+}
+
+/** For a restore that has failed for lack of space. It has written its stamp by then. */
+async function needsOf(ctx: BackupContext, set: DataSetId, bytes = 0): Promise<NeedAt[]> {
+  const dir = (await ctx.local.stamp(set))?.parts.at(-1)?.path;
+  return dir === undefined ? [] : [{ use: 'files', bytes, dir }];
 }
 
 async function prepareData(
@@ -193,11 +201,15 @@ export async function prefetchData(
     if (former !== undefined) await local.discard(former);
   };
   const root = newest?.root;
+  const needs = () => needsOf(ctx, set, newest?.sizeBytes);
+  // Nothing gives way to a standby.
+  const withRoom: typeof work = (signal, hurry) =>
+    isBackground(purpose) ? work(signal, hurry) : ctx.blobs.space.retrying(() => work(signal, hurry), needs, signal);
   await ctx.locks[isBackground(purpose) ? 'run' : 'soon'](
     set,
     closing,
     (signal, hurry) =>
-      ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal, hurry))),
+      ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, () => withRoom(signal, hurry))),
     // A start cancels a scrub, because its own check is faster.
     purpose === 'scrub' ? undefined : aimOf(newest),
   );

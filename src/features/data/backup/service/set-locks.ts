@@ -15,6 +15,8 @@ export interface SetLocks {
   /** Runs beside `run` work, one at a time. `soon` or `urgent` work cancels it, and waits for its end. */
   beside<T>(set: DataSetId, signal: AbortSignal, work: Work<T>): Promise<T>;
   hasBeside(set: DataSetId): boolean;
+  /** Whether `run` would wait. */
+  isHeld(set: DataSetId): boolean;
 }
 
 /** The same locks, for work that is aborted after `stallMs` without progress. The wait for the lock counts as such time. */
@@ -67,5 +69,6 @@ export function createSetLocks(): SetLocks {
     urgent: (set, signal, work, aim) => enter('urgent', set, signal, work, aim),
     beside: (set, signal, work) => enter('beside', set, signal, work, undefined),
     hasBeside: (set) => guests.has(set),
+    isHeld: (set) => owners.has(set),
   };
 }

@@ -1,7 +1,9 @@
 import { planSuccessors, type SuccessorPlan } from '#core/master/successors.ts';
 import { couldGoOn } from '#core/master/what-if.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import type { DataSetId, DataSize } from '#model/backups.ts';
+import { hasRoomForStandby, ledgerOf } from '#core/space/ledger.ts';
+import { diskAt } from '#storage/blobs/space-keeper.ts';
+import type { DataPart, DataSetId, DataSize } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { type BackupContext, newestOf } from './context.ts';
@@ -31,6 +33,23 @@ export function couldTakeOver(ctx: BackupContext, set: DataSetId): boolean {
 
 export const isWithinLimit = ({ peer, standbyBytes }: BackupContext, set: DataSetId): boolean =>
   standbyBytes > 0 && (newestOf({ peer }, set)?.sizeBytes ?? 0) <= standbyBytes;
+
+/** Whether the parts' disks have room for a standby of size `wanted`, where they now hold one of size `present`. */
+export async function hasRoom(
+  { disk, blobs }: BackupContext,
+  parts: readonly DataPart[],
+  wanted: DataSize,
+  present: DataSize | undefined,
+): Promise<boolean> {
+  if (disk === undefined) return true;
+  for (const { path } of parts) {
+    const { dev, space } = await diskAt(path, disk.statfs);
+    const ledger = ledgerOf(space, disk.keepFreeBytes);
+    const promisedBytes = blobs.space.promisedBytes(dev, ledger);
+    if (!hasRoomForStandby({ ...ledger, promisedBytes }, wanted, present)) return false;
+  }
+  return true;
+}
 
 /** Whether a standby stays. It outlasts a short interruption, such as the failover of its slot to another machine. */
 export function keepsStandby(ctx: BackupContext, set: DataSetId): boolean {

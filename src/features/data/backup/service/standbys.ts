@@ -1,15 +1,16 @@
 import type { Check } from '#core/backup/reading-budget.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { backupOf, type DataSetId, newestBackup } from '#model/backups.ts';
+import { backupOf, type DataSetId, type DataSize, newestBackup } from '#model/backups.ts';
 import { stepIfDue } from '#services/background-checks.ts';
+import { allocatedFor } from '#core/space/ledger.ts';
+import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
 import { partOfBackup, unlessPostponed, untilInterrupted } from './background-gate.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { isInUse, removeData } from './orphaned-data.ts';
 import { prefetchData } from './restore.ts';
 import type { Refresh } from './reuse-checks.ts';
-import { couldTakeOver, isLarge, isWithinLimit } from './standby-policy.ts';
-import { hasRoom } from './standby-space.ts';
+import { couldTakeOver, hasRoom, isLarge, isWithinLimit } from './standby-policy.ts';
 import { isCloseTo } from './standby-status.ts';
 
 // Warm standbys. A machine that holds a slot's newest backup and could run the slot keeps that backup restored. After a
@@ -105,27 +106,52 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
   };
 }
 
-/** Deletes standbys while their disk is short of space. They contain nothing unique, so this needs no current records. */
-export async function freeStandbySpace(ctx: BackupContext, signal: AbortSignal): Promise<void> {
-  const { peer, local, reuse, clock, log } = ctx;
-  if (ctx.disk === undefined) return;
-  async function isInTheWay(stamp: LocalStamp | undefined): Promise<boolean> {
-    // A recent check means that a move or a failover is about to use the data.
-    if (stamp?.partial !== true || isInUse(ctx, stamp) || clock.mono() < (reuse.valid.get(stamp.set)?.until ?? 0))
-      return false;
-    const known = peer.state().dataSets.get(stamp.set);
-    const size = (stamp.root === null ? undefined : backupOf(known, stamp.root)) ?? newestBackup(known);
-    return size !== undefined && !(await hasRoom(ctx, stamp.parts, size, size));
+/** The size of a standby that can be deleted. It contains nothing unique, so this needs no current records. */
+function dispensableSize(ctx: BackupContext, stamp: LocalStamp | undefined): DataSize | undefined {
+  const { peer, reuse, clock } = ctx;
+  // A recent check means that a move or a failover is about to use the data.
+  if (stamp?.partial !== true || isInUse(ctx, stamp) || clock.mono() < (reuse.valid.get(stamp.set)?.until ?? 0))
+    return undefined;
+  const known = peer.state().dataSets.get(stamp.set);
+  return (stamp.root === null ? undefined : backupOf(known, stamp.root)) ?? newestBackup(known);
+}
+
+/** Other work that holds the lock may be the one that waits for room. */
+const isBusy = ({ locks, reuse }: BackupContext, set: DataSetId): boolean =>
+  locks.isHeld(set) && reuse.background?.set !== set;
+
+async function deleteStandby(ctx: BackupContext, set: DataSetId, signal: AbortSignal): Promise<boolean> {
+  const { background } = ctx.reuse;
+  if (background?.set === set) {
+    background.cancel.abort();
+    await background.done;
   }
-  for (const found of await local.stamps()) {
-    if (!(await isInTheWay(found))) continue;
-    const { set } = found;
-    if (reuse.background?.set === set) reuse.background.cancel.abort();
-    await ctx.locks.run(set, signal, async () => {
-      const stamp = await local.stamp(set);
-      if (stamp === undefined || !(await isInTheWay(stamp))) return;
-      log.warn({ set }, 'a standby is deleted to free disk space; a failover to this machine takes longer');
-      await removeData(ctx, stamp);
-    });
+  if (ctx.locks.isHeld(set)) return false;
+  return await ctx.locks.run(set, signal, async () => {
+    const stamp = await ctx.local.stamp(set);
+    if (stamp === undefined || dispensableSize(ctx, stamp) === undefined) return false;
+    ctx.log.warn({ set }, 'a standby is deleted to free disk space; a failover to this machine takes longer');
+    await removeData(ctx, stamp);
+    return true;
+  });
+}
+
+/** The standbys that can give way, the largest first. */
+export async function standbyItems(ctx: BackupContext): Promise<SpaceItem[]> {
+  const items = (await ctx.local.stamps()).flatMap((stamp): SpaceItem[] => {
+    const [{ set, parts }, size] = [stamp, dispensableSize(ctx, stamp)];
+    if (size === undefined || isBusy(ctx, set)) return [];
+    const release = (signal: AbortSignal): Promise<boolean> => deleteStandby(ctx, set, signal);
+    return [{ kind: 'standby', id: set, bytes: allocatedFor(size), dirs: parts.map(({ path }) => path), release }];
+  });
+  return items.sort((a, b) => b.bytes - a.bytes);
+}
+
+/** Deletes the standbys whose space is no longer spare, before anything needs it. */
+export async function freeStandbySpace(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  for (const stamp of ctx.disk === undefined ? [] : await ctx.local.stamps()) {
+    const size = dispensableSize(ctx, stamp);
+    if (size !== undefined && !(await hasRoom(ctx, stamp.parts, size, size)))
+      await deleteStandby(ctx, stamp.set, signal);
   }
 }

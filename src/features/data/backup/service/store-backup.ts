@@ -195,6 +195,7 @@ async function receiversOf(
       );
   signal.throwIfAborted();
   if (accepted.size >= (isOnOneMachine ? 1 : 2)) return accepted;
+  if (accepted.size === 0) await blobs.space.makeRoom({ use: 'backup', bytes: usedBytes }, signal);
   const { availableBytes } = await blobs.usage(signal);
   if (availableBytes >= usedBytes) return undefined;
   if (accepted.size > 0) return accepted;

@@ -3,6 +3,7 @@ import { type DataSetId, type DataSetRecord, newestBackup } from '#model/backups
 import type { NodeId } from '#model/ids.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { commit } from '#services/commit.ts';
+import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 import { isInVolume } from './volume-context.ts';
 
@@ -11,68 +12,96 @@ import { isInVolume } from './volume-context.ts';
 /** A task that moves on or back within this time finds the backups still there, and nothing is copied again. */
 const KEEP_OWN_MS = 3_600_000;
 
+/** The machines that stay holders, and whether the others go without delay. Undefined if all stay. */
+function remaining(
+  ctx: BackupContext,
+  set: DataSetRecord,
+): { readonly stay: NodeId[]; readonly isAsked: boolean } | undefined {
+  const { peer, blobs } = ctx;
+  const [newest, policy] = [newestBackup(set), peer.state().tasks.get(set.taskId)?.spec.backup];
+  if (newest === undefined || policy === undefined || !isInVolume(ctx, set.id)) return undefined;
+  const alive = newest.holders.filter(isThere(peer));
+  const others = alive.filter((id) => id !== peer.self);
+  if (policy.history === 'one-machine')
+    return { stay: (others.length > 0 ? others : alive).slice(0, 1), isAsked: true };
+  const isEnough =
+    policy.copies >= 2 && others.length >= Math.min(policy.copies, Math.max(2, peer.state().peers.size - 1));
+  return isEnough && blobs.large.isLarge(newest.sizeBytes) ? { stay: others, isAsked: false } : undefined;
+}
+
+interface Surplus {
+  readonly set: DataSetRecord;
+  readonly stay: readonly NodeId[];
+  readonly isAsked: boolean;
+  isSurplus(id: NodeId): boolean;
+}
+
+function* surplusHere(ctx: BackupContext): Generator<Surplus> {
+  const { peer } = ctx;
+  for (const set of peer.state().dataSets.values()) {
+    const { stay = [], isAsked = false } = (runsOn(peer.state(), set) === peer.self && remaining(ctx, set)) || {};
+    const isSurplus = (id: NodeId): boolean => (isAsked ? !stay.includes(id) : id === peer.self);
+    if (stay.length > 0 && [...set.backups, ...set.branches].some(({ holders }) => holders.some(isSurplus)))
+      yield { set, stay, isAsked, isSurplus };
+  }
+}
+
+/** Newest first, and the newest with a question about every chunk. */
+async function release(ctx: BackupContext, { set, stay, isSurplus }: Surplus, signal: AbortSignal): Promise<void> {
+  const { peer, blobs, log } = ctx;
+  let isFirst = true;
+  for (const { root, sizeBytes, holders } of [...set.backups.toReversed(), ...set.branches]) {
+    if (!holders.some(isSurplus)) continue;
+    const others = holders.filter((id) => id !== peer.self && isThere(peer)(id));
+    const snapshot = { key: set.id, root, sizeBytes, others, isRepair: true, checksAll: isFirst };
+    await blobs.getIndex({ root, holders }, signal);
+    for (const to of stay)
+      await (to === peer.self
+        ? blobs.get({ root, holders, sizeBytes }, signal)
+        : blobs.large.push(snapshot, to, signal));
+    isFirst = false;
+    const left = [...new Set([...holders.filter((id) => !isSurplus(id)), ...stay])];
+    await commit(ctx, `the holders of ${set.id}`, {
+      type: 'backup.holders',
+      ...commandMeta(ctx),
+      set: set.id,
+      root,
+      holders: left,
+    });
+    blobs.large.release(set.id, stay, true);
+  }
+  log.info({ set: set.id, holders: stay }, 'surplus copies of backups were released');
+}
+
+const tryRelease = (ctx: BackupContext, surplus: Surplus, signal: AbortSignal): Promise<boolean> =>
+  release(ctx, surplus, signal).then(
+    () => true,
+    (error: unknown) => {
+      ctx.log.debug({ set: surplus.set.id, error: String(error) }, 'release of surplus copies postponed');
+      return false;
+    },
+  );
+
+/** This machine's own surplus copies, which go without delay when space is short. Their release needs current records. */
+export const surplusItems = (ctx: BackupContext): SpaceItem[] =>
+  [...surplusHere(ctx)].flatMap((surplus) => {
+    const { set, isSurplus } = surplus;
+    const bytes = set.backups.findLast(({ holders }) => holders.includes(ctx.peer.self))?.sizeBytes ?? 0;
+    const release = (signal: AbortSignal): Promise<boolean> => tryRelease(ctx, surplus, signal);
+    return isSurplus(ctx.peer.self) ? { kind: 'surplus-copy', id: set.id, bytes, storeBytes: bytes, release } : [];
+  });
+
 /** Returns a function to call in every maintenance round, with current records. */
 export function createSurplusRelease(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
-  const { peer, blobs, clock, log } = ctx;
+  const { clock } = ctx;
   let surplusSince = new Map<DataSetId, number>();
-
-  /** The machines that stay holders, and whether the others go without delay. Undefined if all stay. */
-  function remaining(set: DataSetRecord): { readonly stay: NodeId[]; readonly isAsked: boolean } | undefined {
-    const [newest, policy] = [newestBackup(set), peer.state().tasks.get(set.taskId)?.spec.backup];
-    if (newest === undefined || policy === undefined || !isInVolume(ctx, set.id)) return undefined;
-    const alive = newest.holders.filter(isThere(peer));
-    const others = alive.filter((id) => id !== peer.self);
-    if (policy.history === 'one-machine')
-      return { stay: (others.length > 0 ? others : alive).slice(0, 1), isAsked: true };
-    const isEnough =
-      policy.copies >= 2 && others.length >= Math.min(policy.copies, Math.max(2, peer.state().peers.size - 1));
-    return isEnough && blobs.large.isLarge(newest.sizeBytes) ? { stay: others, isAsked: false } : undefined;
-  }
-
-  /** Newest first, and the newest with a question about every chunk. */
-  async function release(
-    set: DataSetRecord,
-    stay: readonly NodeId[],
-    isSurplus: (id: NodeId) => boolean,
-  ): Promise<void> {
-    let isFirst = true;
-    for (const { root, sizeBytes, holders } of [...set.backups.toReversed(), ...set.branches]) {
-      if (!holders.some(isSurplus)) continue;
-      const others = holders.filter((id) => id !== peer.self && isThere(peer)(id));
-      const snapshot = { key: set.id, root, sizeBytes, others, isRepair: true, checksAll: isFirst };
-      await blobs.getIndex({ root, holders }, signal);
-      for (const to of stay)
-        await (to === peer.self
-          ? blobs.get({ root, holders, sizeBytes }, signal)
-          : blobs.large.push(snapshot, to, signal));
-      isFirst = false;
-      const left = [...new Set([...holders.filter((id) => !isSurplus(id)), ...stay])];
-      await commit(ctx, `the holders of ${set.id}`, {
-        type: 'backup.holders',
-        ...commandMeta(ctx),
-        set: set.id,
-        root,
-        holders: left,
-      });
-      blobs.large.release(set.id, stay, true);
-    }
-    log.info({ set: set.id, holders: stay }, 'surplus copies of backups were released');
-  }
-
   return async () => {
     const before = surplusSince;
     surplusSince = new Map();
-    for (const set of peer.state().dataSets.values()) {
-      const { stay = [], isAsked } = (runsOn(peer.state(), set) === peer.self && remaining(set)) || {};
-      const isSurplus = (id: NodeId): boolean => (isAsked ? !stay.includes(id) : id === peer.self);
-      if (stay.length === 0 || ![...set.backups, ...set.branches].some(({ holders }) => holders.some(isSurplus)))
-        continue;
-      const since = before.get(set.id) ?? clock.mono();
-      surplusSince.set(set.id, since);
-      if (isAsked || clock.mono() - since >= KEEP_OWN_MS)
-        await release(set, stay, isSurplus).catch((error: unknown) =>
-          log.debug({ set: set.id, error: String(error) }, 'release of surplus copies postponed'),
-        );
+    for (const surplus of surplusHere(ctx)) {
+      const since = before.get(surplus.set.id) ?? clock.mono();
+      surplusSince.set(surplus.set.id, since);
+      if (surplus.isAsked || clock.mono() - since >= KEEP_OWN_MS) await tryRelease(ctx, surplus, signal);
     }
   };
 }

@@ -1,3 +1,4 @@
+import { GIVE_WAY_ORDER, type Need } from '#core/space/give-way.ts';
 import { everySecond, thinnable } from '#core/state/backup-retention.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import type { BackupRecord, DataSetId } from '#model/backups.ts';
@@ -5,7 +6,8 @@ import type { ChunkUsage } from '#ports/chunk-store.ts';
 import { commit } from '#services/commit.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 
-// Thins tiered history while this machine's chunk store is nearly full, so that old backups do not crowd out new ones.
+// Thins tiered history while this machine's chunk store is nearly full, so that old backups do not crowd out new ones. Everything else
+// that can give way does so first.
 
 /** Thinning starts when less than this share of the store's capacity is left. */
 const RESERVE_SHARE = 0.2;
@@ -18,7 +20,7 @@ const CHECK_EVERY_MS = 60_000;
 const PAUSE_AFTER_PASS_MS = 5 * 60_000;
 
 type Deps = Pick<BackupContext, 'peer' | 'propose' | 'clock'> & {
-  readonly blobs: Pick<BackupContext['blobs'], 'usage'>;
+  readonly blobs: Pick<BackupContext['blobs'], 'usage'> & Partial<Pick<BackupContext['blobs'], 'space'>>;
 };
 
 interface History {
@@ -34,6 +36,13 @@ function needsThinning({ usedBytes, availableBytes, freeBytes, ballastBytes }: C
   if (usedBytes + freeBytes <= ballastBytes) return false;
   return availableBytes < RESERVE_SHARE * (usedBytes + availableBytes);
 }
+
+const needOf = ({ usedBytes, availableBytes }: ChunkUsage): Need => ({
+  use: 'backup',
+  bytes: RESERVE_SHARE * (usedBytes + availableBytes),
+  minGainBytes: WORTHWHILE_SHARE * usedBytes,
+  kinds: GIVE_WAY_ORDER,
+});
 
 /** The thinnable backups held here, by data set. The set whose backups added the most bytes comes first. */
 function historiesHere({ peer }: Deps): History[] {
@@ -68,6 +77,7 @@ export function createThinning(deps: Deps, collect: () => Promise<void>, signal:
         (history) => !thinned.has(history.set) && total(history, 'sizeBytes') >= WORTHWHILE_SHARE * usage.usedBytes,
       );
       if (next === undefined || !needsThinning(usage)) return;
+      if (thinned.size === 0 && (await blobs.space?.makeRoom(needOf(usage), signal))) return;
       const { set } = next;
       const roots = everySecond(next.backups).map((backup) => backup.root);
       await commit(deps, `thinning of ${set}`, { type: 'backup.thin', ...commandMeta(deps), set, roots });

@@ -13,7 +13,7 @@ import {
 } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { copyReserveOf } from '#model/disk-space.ts';
+import { ledgerOf, roomFor } from '#core/space/ledger.ts';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { crc32 } from 'node:zlib';
@@ -271,8 +271,7 @@ export class CopyFiles {
   #requireSpace(offset: number, length: number): void {
     this.#uncheckedBytes += length;
     if (this.#uncheckedBytes < SPACE_CHECK_BYTES) return;
-    const disk = statfsSync(this.dir);
-    if (disk.bavail * disk.bsize > copyReserveOf(disk)) {
+    if (roomFor('copy', ledgerOf(statfsSync(this.dir))) > 0) {
       this.#uncheckedBytes = 0;
       return;
     }

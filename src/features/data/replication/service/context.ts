@@ -1,6 +1,7 @@
 import type { ReadingBudget } from '#core/backup/reading-budget.ts';
 import type { DataSetId } from '#model/backups.ts';
 import type { ReplicationPolicy } from '#model/task-replication.ts';
+import type { SpaceKeeper } from '#storage/blobs/space-keeper.ts';
 import type { VolumeData } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { Mounter } from './mounter.ts';
@@ -11,6 +12,7 @@ export interface ReplicationContext extends FeatureContext {
   readonly mounter: Mounter;
   readonly data: VolumeData;
   readonly budget: ReadingBudget;
+  readonly space: Pick<SpaceKeeper, 'ledger' | 'makeRoom'>;
   /** Slots whose replica is being started. Their mounts are left alone. */
   readonly starting: Set<DataSetId>;
   /** The readers of each mount, which keep it although its task has stopped. */

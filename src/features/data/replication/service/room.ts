@@ -1,13 +1,14 @@
-import { stat, statfs } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expectedBytes } from '#core/state/adoptions.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import { retry } from '#driver/retry.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { copyReserveOf } from '#model/disk-space.ts';
+import { roomFor } from '#core/space/ledger.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
+import { unlessAborted } from '#model/unless-aborted.ts';
 import { withdrawCopy } from '../core/commands.ts';
 import { copiesDir } from '../server/control.ts';
 import { copyDir } from '../server/copy-layout.ts';
@@ -15,23 +16,29 @@ import type { ReplicationContext } from './context.ts';
 
 // Whether this machine has room for a copy. The primary cannot tell, since it does not know how much of the copy is here already.
 
+/** Well within the time for which the primary waits for the answer. */
+const MAKE_ROOM_MS = 3_000;
+
 /** The disk space that this machine's copy of a volume takes. */
 export const allocatedBytes = async (dataDir: string, id: string): Promise<number> =>
   512 * ((await stat(join(copyDir(dataDir, id), 'image')).catch(ignoreEnoent))?.blocks ?? 0);
 
 /** Why this machine declines a copy whose primary takes `sizeBytes`. A member keeps its copy until a write fails. */
 export async function whyNoRoom(
-  { dataDir, driver, mounter, declined }: ReplicationContext,
+  { dataDir, driver, mounter, declined, space, closing }: ReplicationContext,
   { set, id, sizeBytes = 0 }: { readonly set: DataSetId; readonly id: string; readonly sizeBytes?: number },
 ): Promise<string | undefined> {
   const state = driver.peer.state();
   const wantedBytes = Math.max(sizeBytes, expectedBytes(state, ownerOf(state, set)?.task.spec));
   const missingBytes = wantedBytes - (await allocatedBytes(dataDir, id));
-  const disk = (await statfs(copiesDir(dataDir)).catch(ignoreEnoent)) ?? (await statfs(dataDir));
-  const roomBytes = disk.bavail * disk.bsize - copyReserveOf(disk);
   if (declined.has(set)) return 'it has given up its copy to make room for an eject';
-  if (mounter.recordOf(set)?.inSync.includes(driver.peer.self) || missingBytes <= Math.max(0, roomBytes))
-    return undefined;
+  if (mounter.recordOf(set)?.inSync.includes(driver.peer.self) || missingBytes <= 0) return undefined;
+  const dir = copiesDir(dataDir);
+  // It goes on after the wait, and the primary asks again.
+  const making = space.makeRoom({ use: 'copy', bytes: missingBytes, dir }, closing);
+  await unlessAborted(making, AbortSignal.timeout(MAKE_ROOM_MS)).catch(() => {});
+  const roomBytes = roomFor('copy', await space.ledger(dir));
+  if (missingBytes <= roomBytes) return undefined;
   return roomBytes <= 0
     ? 'its disk is full'
     : `a copy needs ${formatBytes(missingBytes)} more, and its disk has room for ${formatBytes(roomBytes)}`;

@@ -39,6 +39,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     mounter: new Mounter(deps, link),
     data: backup.volumeData,
     budget: backup.budget,
+    space: backup.space,
     starting: new Set(),
     readers: new Set(),
     declined: new Set(),
