@@ -231,7 +231,7 @@ describe('the data of a task', { timeout: 180_000 }, () => {
 
   it('has an unknown size on a machine that is down', async () => {
     await cluster.kill(3);
-    expect(await ok('df')).toMatch(/^node3( +unknown){10} *$/m);
+    expect(await ok('df')).toMatch(/^node3( +unknown){11} *$/m);
     expect((await rows<MachineUsage>('df')).map(({ usage }) => usage !== null)).toEqual([true, true, false]);
   });
 });
