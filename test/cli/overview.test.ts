@@ -46,6 +46,20 @@ it('status lists machines, then tasks, then data', () => {
   expect(problems.map(({ kind }) => kind)).toEqual(['machine', 'task', 'data']);
 });
 
+it('status counts history that is out of reach as at risk, and does not suggest removing its machine', () => {
+  const backups = { count: 3, oldestAt: Date.now() - 9.5 * 86_400_000, newestAt: Date.now() - 9e6, sizeBytes: 2 ** 32 };
+  const text = '3 backups (2 hours to 9 days old, up to 4 GiB each)';
+  const nodes = [{ name: 'b', status: 'dead', onlyCopies: [{ set: 'db.0', backups }] }] as NodeView[];
+  const items = [task({ slots: [{ error: '', replication }], data: { ...data, outOfReach: { ...backups, nodes: ['b'] } } })];
+  const cluster = { quorum: { ok: true }, conflicts: [], unaccounted: [] } as unknown as ClusterView;
+  const shown = statusOf(cluster, nodes, { items } as TaskList);
+  expect(shown.data.atRisk).toBe(1);
+  expect(problemLines(shown.problems)).toMatchObject([
+    { kind: 'machine', next: `check its power, network and peer; removing it would lose ${text} of db.0` },
+    { kind: 'data', problem: `history is out of reach: ${text} only on b` },
+  ]);
+});
+
 it('status names an image that one machine has, and how to copy it', () => {
   const { problems } = status(true, 'alive', [], { soleImages: [{ image: 'shop:3', node: 'b', tasks: ['web'] }] });
   expect(problems).toMatchObject([{ kind: 'image', name: 'shop:3', next: 'task-org image push shop:3 NODE' }]);
