@@ -50,7 +50,9 @@ it('status counts history that is out of reach as at risk, and does not suggest 
   const backups = { count: 3, oldestAt: Date.now() - 9.5 * 86_400_000, newestAt: Date.now() - 9e6, sizeBytes: 2 ** 32 };
   const text = '3 backups (2 hours to 9 days old, up to 4 GiB each)';
   const nodes = [{ name: 'b', status: 'dead', onlyCopies: [{ set: 'db.0', backups }] }] as NodeView[];
-  const items = [task({ slots: [{ error: '', replication }], data: { ...data, outOfReach: { ...backups, nodes: ['b'] } } })];
+  const items = [
+    task({ slots: [{ error: '', replication }], data: { ...data, outOfReach: { ...backups, nodes: ['b'] } } }),
+  ];
   const cluster = { quorum: { ok: true }, conflicts: [], unaccounted: [] } as unknown as ClusterView;
   const shown = statusOf(cluster, nodes, { items } as TaskList);
   expect(shown.data.atRisk).toBe(1);

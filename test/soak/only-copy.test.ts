@@ -37,6 +37,9 @@ describe.skipIf(lacks('volumes'))('history on one machine', { timeout: 300_000 }
     expect(status).not.toContain('node rm');
     const declined = await new StoredStack(cluster, 'none', via).run('.', `node rm ${name}`, {}, 'n');
     expect(declined).toMatchObject({ code: 1, stdout: expect.stringMatching(only) });
-    expect(await cluster.cli(via, ['node', 'rm', name])).toMatchObject({ code: 0, stderr: expect.stringMatching(only) });
+    expect(await cluster.cli(via, ['node', 'rm', name])).toMatchObject({
+      code: 0,
+      stderr: expect.stringMatching(only),
+    });
   });
 });

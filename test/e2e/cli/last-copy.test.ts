@@ -104,9 +104,14 @@ describe('in another folder with the name of a stack', () => {
   });
 
   it('commands leave the services alone that the file does not name', async () => {
-    const all = await Promise.all(['stop', 'kill', 'restart', 'rm -sf'].map((words) => photos.compose('trial/photos', words)));
-    for (const ran of all) expect(ran).toMatchObject({ code: 0, stderr: expect.stringContaining('does not name app, worker') });
-    const named = await Promise.all(['stop app', 'scale app=1', 'down app'].map((words) => photos.compose('trial/photos', words)));
+    const all = await Promise.all(
+      ['stop', 'kill', 'restart', 'rm -sf'].map((words) => photos.compose('trial/photos', words)),
+    );
+    for (const ran of all)
+      expect(ran).toMatchObject({ code: 0, stderr: expect.stringContaining('does not name app, worker') });
+    const named = await Promise.all(
+      ['stop app', 'scale app=1', 'down app'].map((words) => photos.compose('trial/photos', words)),
+    );
     for (const ran of named) expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(OTHER) });
     expect(await wanted()).toEqual(['app running', 'worker running']);
   });
@@ -125,7 +130,14 @@ describe('in another folder with the name of a stack', () => {
     expect((await photos.compose('clone/photos', 'up --dry-run --no-start')).stderr).not.toMatch(OTHER);
   });
 
-  it("a script goes on, after a manual backup of the bind that it takes over; also if the stack is down", async () => {
+  it('up asks before an edited file ends the history', async () => {
+    const { 'compose.yaml': text } = file('gallery:1', 'app', 'worker');
+    photos.write('clone/photos', { 'compose.yaml': `${text}\nx-task-org: {backup: {copies: 1}}` });
+    const ran = await photos.compose('clone/photos', 'up -d', {}, 'n');
+    expect(ran).toMatchObject({ code: 1, stdout: expect.stringMatching('copies drops[^]*give up that history') });
+  });
+
+  it('a script goes on, after a manual backup of the bind that it takes over; also if the stack is down', async () => {
     expect(await photos.compose('real/photos', 'down')).toMatchObject({ code: 0 });
     const ran = await photos.compose('trial/photos', 'up -d');
     expect(ran.stderr).toMatch(new RegExp(`${OTHER}[^]*kept in manual backups`));
