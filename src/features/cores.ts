@@ -24,6 +24,7 @@ import { jobsCore } from './compute/jobs/core.ts';
 import { chainsCore } from './compute/chains/core.ts';
 import { stackUpdatesCore } from './applications/stack-updates/core.ts';
 import { strategiesCore } from './compute/strategies/core.ts';
+import { trashCore } from './data/trash/core.ts';
 import { upgradeCore } from './cluster/peer-upgrades/core.ts';
 import { webhooksCore } from './monitoring/alerts/core.ts';
 
@@ -60,4 +61,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   outagesCore,
   capacityCore,
   gitCore,
+  trashCore,
 ];

@@ -48,6 +48,7 @@ import { createPairingService } from './cluster/join-codes/service.ts';
 import { createPowerService } from './cluster/reboots/service.ts';
 import { createTelemetryService } from './monitoring/telemetry/service.ts';
 import { createTieBreakerService } from './cluster/tie-breaker/service.ts';
+import { createTrashService } from './data/trash/service.ts';
 import { createUpgradeService } from './cluster/peer-upgrades/service.ts';
 import { createFileService } from './data/backup-files/service.ts';
 import { createWebhookService } from './monitoring/alerts/service.ts';
@@ -154,6 +155,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     ),
     createWhatIfService(ctx),
     createKeyService(),
+    createTrashService(),
     createTieBreakerService(ctx),
     createOperationService(ctx),
     createWebService(ownersOf),

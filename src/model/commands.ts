@@ -109,8 +109,12 @@ export const COMMAND_SCHEMAS = {
     specVersion: Type.Integer({ minimum: 1 }),
     volumes: TaskSpec.properties.volumes,
   }),
-  /** `data`: the backups of its slots go too; otherwise a later task of that name finds them. */
-  'task.remove': define('task.remove', { taskId: TaskIdSchema, data: Type.Optional(Type.Boolean()) }),
+  /** `data`: the backups of its slots go too; otherwise a later task of that name finds them. `trash`, since version 14: they go there. */
+  'task.remove': define('task.remove', {
+    taskId: TaskIdSchema,
+    data: Type.Optional(Type.Boolean()),
+    trash: Type.Optional(Type.Literal(true)),
+  }),
   'slot.assign': define('slot.assign', {
     ...slot,
     node: NodeIdSchema,

@@ -2,6 +2,7 @@ import { type BackupRecord, type ChunkId, dataSetOf, type DataSetRecord } from '
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { MemberView } from '../membership/types.ts';
+import { backupsIn, trashedBackups } from '../state/trash.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Finds backups with too few holders (machines that store a copy), and those that garbage collection must keep.
@@ -45,19 +46,19 @@ export const isPresent = (member: Pick<MemberView, 'status' | 'since'> | undefin
 export const repairerAmong = (alive: readonly NodeId[], preferred: NodeId | null = null): NodeId | undefined =>
   alive.find((id) => id === preferred) ?? alive.toSorted()[0];
 
-export const backupsHeldBy = (state: Pick<ClusterState, 'dataSets' | 'heldData'>, node: NodeId): BackupRecord[] =>
-  [...(state.heldData.get(node) ?? [])].flatMap((id) => {
-    const set = state.dataSets.get(id);
-    return [...(set?.backups ?? []), ...(set?.branches ?? [])].filter(({ holders }) => holders.includes(node));
-  });
+/** Those in the trash come first. */
+export function backupsHeldBy(state: ClusterState, node: NodeId): BackupRecord[] {
+  const sets = [...(state.heldData.get(node) ?? [])].flatMap((id) => state.dataSets.get(id) ?? []);
+  return [...trashedBackups(state), ...sets.flatMap(backupsIn)].filter(({ holders }) => holders.includes(node));
+}
 
 /**
- * The roots that garbage collection must keep, with all chunks below them: every backup and branch, and the base of
- * every open assignment. `state` must be known to be current. The caller adds the roots that it is itself restoring or
+ * The roots that garbage collection must keep, with all chunks below them: every backup and branch, also in the trash,
+ * and the base of every open assignment. `state` must be known to be current. The caller adds the roots that it is itself restoring or
  * about to propose.
  */
-export function liveRoots(state: Pick<ClusterState, 'dataSets' | 'openSlots' | 'tasks'>): Set<ChunkId> {
-  const roots = new Set<ChunkId>();
+export function liveRoots(state: ClusterState): Set<ChunkId> {
+  const roots = new Set(trashedBackups(state).map(({ root }) => root));
   for (const set of state.dataSets.values()) for (const { root } of [...set.backups, ...set.branches]) roots.add(root);
   for (const { taskId, slot } of state.openSlots.values()) {
     const task = state.tasks.get(taskId);

@@ -72,6 +72,7 @@ export const adoptions = defineRecord({
   schema: Adoption,
   since: ADOPTION_VERSION,
   exported: true,
+  restorable: true,
 });
 
 export const adoptionPhase = (

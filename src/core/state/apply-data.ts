@@ -32,6 +32,7 @@ import { backupsBeingRestored } from './replacement-record.ts';
 import { activeVolume, discardVolume, IN_PLACE_VERSION } from './replicated-volumes.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
+import { commitToTrash } from './trash.ts';
 import type { Change, ClusterState, CommandOf, TaskSlot } from './types.ts';
 import { isIdleBecause } from '#model/released/causes.ts';
 
@@ -62,6 +63,8 @@ export function backupCommit(change: Change, command: CommandOf<'backup.commit'>
   const known = change.state.dataSets.get(set);
   const owner = ownerOf(change.state, set);
   if (laidIn) return recordImport(change, set, taskId, backup);
+  const trashed = commitToTrash(change, set, taskId, backup);
+  if (trashed !== undefined) return trashed;
   const task = change.state.tasks.get(taskId);
   if (task !== undefined && known !== undefined && continuesDroppedSlot(change.state, task, slot, known, backup))
     return addNewest(change, keepOf(task), known, backup);

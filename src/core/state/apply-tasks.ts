@@ -29,6 +29,7 @@ import { featureRefusal } from './descriptors.ts';
 import { nextSpecVersion } from '#model/task-update.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { discardVolumesOf } from './replicated-volumes.ts';
+import { awaitFirstBackups, openTrash } from './trash.ts';
 import { dropPins } from './host-pins.ts';
 import { SHARED_VOLUMES_SINCE, whySharedTaskStays } from '#model/shared-volumes.ts';
 import type { EndCause } from '#model/cause.ts';
@@ -269,12 +270,17 @@ function withSeeds(spec: TaskSpec, seeds: NonNullable<CommandOf<'task.desire'>['
 }
 
 /** Removes a task. The verdict on its id remains, and so does its data unless `data` is set. */
-export function taskRemove(change: Change, { taskId, data }: CommandOf<'task.remove'>, cause?: EndCause): ApplyResult {
+export function taskRemove(change: Change, command: CommandOf<'task.remove'>, cause?: EndCause): ApplyResult {
+  const { taskId, data, trash } = command;
   const before = change.state.tasks.get(taskId);
   const verdict = change.state.verdicts.get(taskId);
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
   const stays = whySharedTaskStays(before, data === true);
   if (stays !== undefined && clusterSupports(change.state, SHARED_VOLUMES_SINCE)) return refused('refused', stays);
+  const hasData = (): boolean =>
+    before.spec.backup !== undefined || dataSetsOf(change.state, before.spec.name).length > 0;
+  if (data && trash && hasData()) openTrash(change, { kind: 'task', name: before.spec.name }, [before]);
+  if (data) awaitFirstBackups(change, before);
   putTask(change, before, undefined);
   if (data) dropPins(change, before.spec.name);
   if (data) discardVolumesOf(change, before.spec.name);
@@ -289,7 +295,7 @@ export function taskRemove(change: Change, { taskId, data }: CommandOf<'task.rem
     ...causeField(change.state, cause),
     forgetAt: verdict?.forgetAt ?? change.at,
   });
-  const how = `${data ? ', with its data' : ''}${reason && `: ${reason}`}`;
+  const how = `${data ? `, with its data${change.trash ? ', to the trash' : ''}` : ''}${reason && `: ${reason}`}`;
   addEvent(change, 'task.removed', before.spec.name, `task ${before.spec.name} removed${how}`);
   return OK;
 }

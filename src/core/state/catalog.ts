@@ -12,6 +12,7 @@ import { OK, refused } from './results.ts';
 import type { Catalog, StatePut } from './types.ts';
 import { cancelOperation } from './operations.ts';
 import { setTieBreaker, tieBreakers } from './tie-breaker.ts';
+import { dropTrash, TRASH_RECORDS } from './trash.ts';
 
 // The catalog lists the record kinds and feature commands that this program knows, for validating and applying them.
 
@@ -52,8 +53,8 @@ export function createCatalog(features: readonly StateExtension[]): Catalog {
   const all = [
     KERNEL,
     {
-      records: [restartLeases, formerNames, tieBreakers],
-      commands: [beginRestartLease, endRestartLease, recordStartCost, cancelOperation, setTieBreaker],
+      records: [restartLeases, formerNames, tieBreakers, ...TRASH_RECORDS],
+      commands: [beginRestartLease, endRestartLease, recordStartCost, cancelOperation, setTieBreaker, dropTrash],
     },
     ...features,
   ];

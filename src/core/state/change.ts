@@ -156,6 +156,7 @@ export function putDataSet(change: Change, set: DataSetRecord): void {
 }
 
 export function deleteDataSet(change: Change, set: DataSetRecord): void {
+  change.trash?.keep('data', set.id, set);
   reindexData(change.state, change.state.dataSets.get(set.id), undefined);
   change.state.dataSets.delete(set.id);
   change.puts.set(dataKey(set.id), null);

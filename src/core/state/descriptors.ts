@@ -31,8 +31,10 @@ export function defineRecord<S extends TSchema>(definition: {
   readonly schema: S;
   readonly since: number;
   readonly exported?: boolean;
+  /** A removal that uses the trash keeps it there, and a restore puts it back. */
+  readonly restorable?: boolean;
 }): RecordTable<Static<S>> {
-  const { prefix, schema, since, exported = false } = definition;
+  const { prefix, schema, since, exported = false, restorable = false } = definition;
   const all = (state: ClusterState) => (state.tables.get(prefix) ?? NONE) as ReadonlyMap<string, Static<S>>;
   return {
     prefix,
@@ -47,6 +49,8 @@ export function defineRecord<S extends TSchema>(definition: {
       change.puts.set(`${prefix}/${id}`, value);
     },
     delete: (change, id) => {
+      const value = restorable ? all(change.state).get(id) : undefined;
+      if (value !== undefined) change.trash?.keep(prefix, id, value);
       if (change.state.tables.get(prefix)?.delete(id)) change.puts.set(`${prefix}/${id}`, null);
     },
   };

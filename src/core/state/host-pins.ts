@@ -19,6 +19,7 @@ const MAX_PATHS = 64;
 export const hostPins = defineRecord({
   prefix: 'host-pin',
   since: 8,
+  restorable: true,
   schema: Closed({
     task: Str(63),
     node: NodeIdSchema,

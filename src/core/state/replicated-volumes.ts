@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { type BackupRecord, type DataSetId, newestBackup, partsOfDataSet } from '#model/backups.ts';
+import { type BackupRecord, type DataSetId, type DataSetRecord, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -59,6 +59,7 @@ export const replicatedVolumes = defineRecord({
   prefix: 'replicated-volume',
   since: REPLICATION_VERSION,
   schema: VolumeRecordSchema,
+  restorable: true,
 });
 
 /** By id: volumes whose copies may be deleted. A copy of any other unknown volume is saved as a branch first. */
@@ -68,11 +69,16 @@ export const discardedVolumes = defineRecord({
   schema: Closed({ index: Whole() }),
 });
 
+/** While an entry of the trash is open, the volume goes there and its copies stay. */
 export function discardVolume(change: Change, set: string): void {
   const volume = replicatedVolumes.get(change.state, set);
   if (volume === undefined) return;
   replicatedVolumes.delete(change, set);
-  discardedVolumes.put(change, volume.id, { index: change.index });
+  if (change.trash === undefined) discardCopies(change, volume.id);
+}
+
+export function discardCopies(change: Change, id: string): void {
+  discardedVolumes.put(change, id, { index: change.index });
   const all = discardedVolumes.all(change.state);
   if (all.size <= LIMITS.dataSets) return;
   const [oldest] = [...all].sort(([a, x], [b, y]) => x.index - y.index || (a < b ? -1 : 1));
@@ -116,6 +122,9 @@ export function reusableVolume(state: ClusterState, set: DataSetId): VolumeRecor
 /** Whether the slot's volume may hold more than its newest backup. */
 export function hasUnsavedWrites(state: ClusterState, set: DataSetId): boolean {
   const volume = activeVolume(state, set);
-  if (volume === undefined) return false;
-  return volume.saved?.term !== volume.term || volume.saved.root !== newestBackup(state.dataSets.get(set))?.root;
+  return volume !== undefined && !isSavedIn(volume, state.dataSets.get(set));
 }
+
+/** Whether the set's newest backup was taken from the volume as it was last unmounted. */
+export const isSavedIn = ({ saved, term }: VolumeRecord, set: DataSetRecord | undefined): boolean =>
+  saved?.term === term && saved.root === newestBackup(set)?.root;

@@ -71,6 +71,8 @@ export interface Change {
   peersChanged: boolean;
   /** The command changes several tasks, and has run `featureRefusal` on their final state already. */
   readonly isChecked?: true;
+  /** Set by `openTrash`: the specs of the removed tasks, and the function that adds a record to their entry. */
+  trash?: { readonly specs: readonly TaskSpec[]; keep(prefix: string, id: string, value: unknown): void } | undefined;
 }
 
 export interface RecordDescriptor {

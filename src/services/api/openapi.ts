@@ -24,7 +24,7 @@ const CHECKED_BY_ROUTE = 'x-checked-by-route';
 export const TAGS = {
   Tasks: ['tasks', 'publish', 'submissions', 'terminals', 'stats'],
   Stacks: ['stacks', 'mounts', 'moves', 'git'],
-  Data: ['backups', 'volumes', 'live-folders', 'images', 'export', 'import', 'offsite', 'disk-usage'],
+  Data: ['backups', 'volumes', 'live-folders', 'images', 'export', 'import', 'offsite', 'trash', 'disk-usage'],
   Secrets: ['secrets', 'configs'],
   Jobs: ['jobs', 'job-inputs', 'job-schedules', 'scheduler', 'code'],
   Chains: ['chains', 'chain-plans'],

@@ -19,8 +19,10 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow, untilApplied } from './context.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
+import { removeWithData } from './move-to-trash.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
+import { RemovalView } from './schemas-trash.ts';
 import { checkFinalBackups, stopInOrder, untilGone } from './stop-task.ts';
 import { explainNoMajority } from './views-relays.ts';
 import { describeRecovery } from './outage-text.ts';
@@ -199,11 +201,11 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
 
   app.delete(
     '/tasks/:task',
-    route('operator', 'Remove a task; its data stays, and the next task of that name finds it', ChangeView, {
+    route('operator', 'Remove a task; its data stays, and the next task of that name finds it', RemovalView, {
       params: TaskParam,
       querystring: fields({
         force: flag('also a running one'),
-        volumes: flag('its data too: backups, branches, and what machines have'),
+        volumes: flag('its data too, which goes to the trash: backups, branches, and what machines have'),
       }),
     }),
     async (request) => {
@@ -223,13 +225,9 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
           },
         );
       }
-      const keepsData = task.spec.backup !== undefined && request.query.volumes !== true;
-      const warnings = keepsData ? await stopInOrder(ctx, task, request.query.force !== true) : [];
-      const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, {
-        type: 'task.remove',
-        taskId: task.id,
-        ...(request.query.volumes === true ? { data: true } : {}),
-      });
+      if (request.query.volumes === true) return await removeWithData(ctx, task);
+      const warnings = task.spec.backup === undefined ? [] : await stopInOrder(ctx, task, request.query.force !== true);
+      const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, { type: 'task.remove', taskId: task.id });
       return { ...change, ...(warnings.length > 0 && { warnings }) };
     },
   );

@@ -1,8 +1,9 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ChangeView, TaskView } from '#services/api/schemas.ts';
+import type { RemovalView } from '#services/api/schemas-trash.ts';
 import { clientAction, examples } from '#terminal/command.ts';
-import { noteFreedSpace } from '#terminal/freed-space.ts';
+import { noteDeletedData } from '#terminal/trash-note.ts';
 import { note, print, printError, printWarnings } from '#terminal/output.ts';
 import { warnOfChanges } from '#terminal/unapplied-changes.ts';
 
@@ -28,7 +29,7 @@ export function changeCommands(program: Command): void {
     .command('rm <task...>')
     .description('remove tasks; their data stays, and the next task of that name finds it')
     .option('-f, --force', 'remove running tasks too')
-    .option('-v, --volumes', 'permanently remove their data too');
+    .option('-v, --volumes', 'also delete their data and backups, which stay in the trash for 7 days');
   rm.addHelpText(
     'after',
     examples('task-org rm web', 'task-org rm -f --volumes web', 'task-org rm -f $(task-org ps -aq)'),
@@ -39,10 +40,10 @@ export function changeCommands(program: Command): void {
       const query = new URLSearchParams();
       if (options.force) query.set('force', 'true');
       if (options.volumes) query.set('volumes', 'true');
-      const change = await client.json<ChangeView>('DELETE', `/v1/tasks/${encodeURIComponent(t)}?${query}`);
+      const change = await client.json<RemovalView>('DELETE', `/v1/tasks/${encodeURIComponent(t)}?${query}`);
       if (data !== null && options.volumes !== true)
         note(`the data of ${name} is kept; to remove it too: task-org volume rm ${name}`);
-      else if (data !== null) noteFreedSpace();
+      else if (data !== null || change.trash !== undefined) noteDeletedData(change.trash);
       return change;
     }),
   );

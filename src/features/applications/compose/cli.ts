@@ -94,14 +94,20 @@ function checkoutCommand(compose: Command): void {
 function downCommand(compose: Command): void {
   const command = withTimeout(compose.command('down [service...]'))
     .description('stop and remove all services, or the named ones and their dependents; their data stays')
-    .option('-v, --volumes', 'also delete their data and backups')
+    .option(
+      '-v, --volumes',
+      'also delete the volumes that the files name, with their backups; task-org restore --trash brings them back for 7 days',
+    )
     .addOption(
       new Option(
         '--rmi <which>',
         'also remove unused images from every machine; local: only those built without an image name',
       ).choices(['local', 'all']),
     )
-    .option('-y, --yes', 'do not ask before -v deletes the data of binds and external volumes')
+    .option(
+      '-y, --yes',
+      'do not ask before -v deletes the data of binds and external volumes, or if the stack came from another file',
+    )
     .option('--remove-orphans', 'accepted for compatibility: orphans are always removed');
   clientAction(command, async (client, services: string[], flags: DownFlags) =>
     services.length === 0

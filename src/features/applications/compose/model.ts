@@ -58,7 +58,13 @@ const StackRecord = Closed({
 });
 export type StackRecord = Static<typeof StackRecord>;
 
-export const stacks = defineRecord({ prefix: 'stack', schema: StackRecord, since: 8, exported: true });
+export const stacks = defineRecord({
+  prefix: 'stack',
+  schema: StackRecord,
+  since: 8,
+  exported: true,
+  restorable: true,
+});
 
 /** By `DEPLOYMENT.PART`. */
 export const stagedParts = defineRecord({

@@ -20,7 +20,7 @@ export { deployEdit, deployFiles, type FilesContext } from './service/deploy-fil
 export type { Handover } from './service/deploy.ts';
 export { editorOf, filesContexts } from './service/files-routes.ts';
 export { findStored } from './service/stored-files.ts';
-export { takeDown } from './service/lifecycle.ts';
+export { takeDown } from './service/take-down.ts';
 export { storeValues } from './service/specs.ts';
 
 const POLL_MS = 50;

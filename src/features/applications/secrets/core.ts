@@ -6,7 +6,7 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { Closed } from '#model/record-schemas.ts';
-import { SECRET_KINDS, type SecretKind, SecretName } from '#model/task-secrets.ts';
+import { referencesOf, SECRET_KINDS, type SecretKind, SecretName } from '#model/task-secrets.ts';
 import { registrySecret, SECRET_LIMITS, SECRET_TABLES, SecretRecord, usersOf, otherUsersOf } from './model.ts';
 
 /** Before this records version, only tasks keep a secret from being removed. */
@@ -77,6 +77,14 @@ function removeUnused(
 
 export function removeStackSecrets(change: Change, name: string): void {
   for (const kind of SECRET_KINDS) removeUnused(change, kind, ({ stack }) => stack === name, 0);
+}
+
+/** Copies the stack's secrets that the tasks in an open entry of the trash need, since a later `down` removes those that no task uses. */
+export function keepStackSecrets({ state, trash }: Change): void {
+  for (const { kind, source } of trash?.specs.flatMap(referencesOf) ?? []) {
+    const record = SECRET_TABLES[kind].get(state, source);
+    if (record?.stack !== undefined) trash?.keep(SECRET_TABLES[kind].prefix, source, record);
+  }
 }
 
 export const secretsCore: FeatureCore = {

@@ -161,12 +161,18 @@ const StackUpdates = Closed({
 });
 
 // The key of each of these tables is the stack's name.
-export const stackUpdates = defineRecord({ prefix: 'stack-update', schema: StackUpdates, since: UPDATES_VERSION });
+export const stackUpdates = defineRecord({
+  prefix: 'stack-update',
+  schema: StackUpdates,
+  since: UPDATES_VERSION,
+  restorable: true,
+});
 /** The update that is under way. It moves to `stackUpdates` when it ends. */
 export const activeUpdates = defineRecord({ prefix: 'stack-updating', schema: Update, since: UPDATES_VERSION });
 export const updateSchedules = defineRecord({
   prefix: 'stack-update-schedule',
   schema: StoredSchedule,
+  restorable: true,
   since: UPDATES_VERSION,
   exported: true,
 });

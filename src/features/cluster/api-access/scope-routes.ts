@@ -154,6 +154,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name/project': CHANGE_STACK,
   'PUT /v1/stacks/:name/files': DEPLOY_STACK,
   'DELETE /v1/stacks/:name': CHANGE_STACK,
+  'POST /v1/stacks/:name/down': CHANGE_STACK,
   'POST /v1/stacks/:name/start': CHANGE_STACK,
   'POST /v1/stacks/:name/restart': CHANGE_STACK,
   'POST /v1/stacks/:name/stop': CHANGE_STACK,

@@ -75,9 +75,11 @@ export const storeSnapshot = defineCommand({
   },
 });
 
+export const SeedPrefix = Type.String({ pattern: '^files-[0-9a-f]{12}-$' });
+
 export const removeSeeds = defineCommand({
   name: 'mounts.remove-seeds',
-  schema: Type.Object({ prefix: Type.String({ pattern: '^files-[0-9a-f]{12}-$' }) }, CLOSED),
+  schema: Type.Object({ prefix: SeedPrefix }, CLOSED),
   since: 8,
   apply: (change, { prefix }) => {
     pruneSeeds(change, prefix, 0);
@@ -132,6 +134,7 @@ export const choiceRecords = defineRecord({
   prefix: 'mount-choice',
   schema: Type.Object({ ...BindChoice.properties, isApplied: Type.Optional(Type.Literal(true)) }, CLOSED),
   since: CHOICES_VERSION,
+  restorable: true,
 });
 
 export const recordChoice = defineCommand({
@@ -151,6 +154,7 @@ export const liveRecords = defineRecord({
   schema: Type.Object({ seed: Seed }, CLOSED),
   since: CHOICES_VERSION,
   exported: true,
+  restorable: true,
 });
 
 export const recordLive = defineCommand({

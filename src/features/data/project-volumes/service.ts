@@ -12,7 +12,7 @@ import type { BackupService } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
 import { seedVolumes } from './seeding.ts';
-import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
+import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts, stageSelection } from './stored-volumes.ts';
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
 import { volumeRoutes } from './volume-routes.ts';
 
@@ -34,6 +34,7 @@ export interface VolumeTransfers {
   readonly prefetch: WithoutContext<typeof prefetchTransfer>;
   readonly build: WithoutContext<typeof buildTransfer>;
   readonly partsIn: WithoutContext<typeof partsIn>;
+  readonly stageSelection: WithoutContext<typeof stageSelection>;
   readonly storeEmptySeed: WithoutContext<typeof storeEmptySeed>;
   /** Names of the parts in a task's newest backup. */
   readonly partsOf: (task: string, signal: AbortSignal) => Promise<readonly string[]>;
@@ -79,6 +80,7 @@ export function createMountService(
       arrange: arrangeVolumes.bind(null, ctx),
       storeEmptySeed: storeEmptySeed.bind(null, ctx),
       partsIn: partsIn.bind(null, ctx),
+      stageSelection: stageSelection.bind(null, ctx),
       partsOf: (task, signal) => partsIn(ctx, newestOf(ctx, task), signal),
       locate: locateVolumes.bind(null, ctx),
       prefetch: prefetchTransfer.bind(null, ctx),

@@ -1,8 +1,10 @@
 import { lstat, mkdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import type { Static } from 'typebox';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
 import {
   type BackupRecord,
+  type ChunkId,
   type DataSetId,
   dataSetOf,
   newestBackup,
@@ -11,7 +13,9 @@ import {
 } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
+import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
+import type { BackupSchema } from '#model/record-schemas.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import { commit } from '#services/commit.ts';
 import { requireSaved } from '#services/saved-volume.ts';
@@ -94,6 +98,34 @@ export async function stageParts(
     const lineage = { generation: { epoch: 0, g: 0 }, sequence: 1, parent: before?.root ?? null };
     return { root, files, sizeBytes, newBytes, holders, at: ctx.clock.wall(), source: ctx.peer.self, ...lineage };
   });
+}
+
+/**
+ * Stores a snapshot with only these parts of a backup. Records nothing. The backup's holders have the content already, so only
+ * the index is read and sent.
+ */
+export async function stageSelection(
+  { blobs, peer, clock }: MountContext,
+  backup: BackupRecord,
+  parts: readonly string[],
+  signal: AbortSignal,
+): Promise<Static<typeof BackupSchema>> {
+  await blobs.getIndex(backup, signal);
+  const root = await blobs.trees.select(backup.root, parts, signal);
+  const size = { files: 0, sizeBytes: 0 };
+  for await (const entries of blobs.trees.list(root, signal))
+    for (const { kind, sizeBytes } of entries) {
+      if (kind !== 'directory') size.files++;
+      if (kind === 'file') size.sizeBytes += sizeBytes;
+    }
+  const index: ChunkId[] = [];
+  for await (const chunks of blobs.trees.indexChunksOf(root, signal)) index.push(...chunks);
+  const isAlive = (node: NodeId): boolean => node === peer.self || peer.members().get(node)?.status === 'alive';
+  const holders = backup.holders.filter(isAlive);
+  if (holders.length === 0) throw new TaskOrgError('unreachable', 'no machine that holds its backup is in reach');
+  await Promise.all(holders.flatMap((node) => (node === peer.self ? [] : blobs.push(index, node, signal))));
+  const lineage = { generation: { epoch: 0, g: 0 }, sequence: 1, parent: backup.root };
+  return { root, ...size, newBytes: 0, holders, at: clock.wall(), source: peer.self, ...lineage };
 }
 
 /** The previous state is kept as a branch. */

@@ -6,6 +6,7 @@ import { addConnectionOptions } from '#terminal/connection-options.ts';
 import { showRestorable } from './cli/choices.ts';
 import { restoreFromCluster } from './cli/from-cluster.ts';
 import { restoreFromSnapshot } from './cli/from-snapshot.ts';
+import { recallFromTrash, restoreFromTrash } from './cli/from-trash.ts';
 import { explainInterrupt } from './cli/outcome.ts';
 import { restoreOnePath } from './cli/path.ts';
 import { type Flags, readRequest } from './cli/request.ts';
@@ -19,6 +20,7 @@ No restore loses a file that was added since. In a folder such files stay,
 unless you pass --delete. A whole task or stack goes back exactly, and its
 present data is set aside. The output has the command that undoes a restore.
 
+To undo down -v or rm -v:   task-org restore NAME --trash
 To find a deleted file:     task-org volume files TASK --deleted
 To copy out an old file:    task-org volume cp --help
 To undo an update:          task-org compose update --rollback --with-data
@@ -36,6 +38,12 @@ function addOptions(command: Command): void {
     )
     .option('--offsite', "use off-site snapshots instead of the cluster's own backups")
     .addOption(option('--from <target>', 'the same, from this target, URL or directory of an export', 'backup'))
+    .addOption(
+      new Option(
+        '--trash [id]',
+        'bring back a stack or a task that down -v or rm -v deleted in the last 7 days; without a name, list them',
+      ).conflicts(['at', 'backup', 'offsite', 'from', 'delete']),
+    )
     .option('--stack <name>', 'a Compose project, if a task has the same name')
     .option('--delete', "also delete a folder's entries that were added since")
     .option('--whole-database', 'if the path touches a database, restore all files of that database')
@@ -63,6 +71,7 @@ export function restoreCommand(program: Command, loadRestores: () => Promise<Fea
     'task-org restore wiki:/data/pages --at 2h     # a folder',
     "task-org restore db                           # lists db's backups",
     'task-org restore db --at yesterday            # all its data',
+    'task-org restore shop --trash                 # after down -v',
     'task-org restore shop --offsite --at now      # a stack, even a removed one',
   );
   command.addHelpText('after', `${NOTES}\n${lines}`);
@@ -70,7 +79,10 @@ export function restoreCommand(program: Command, loadRestores: () => Promise<Fea
     // The first argument is as it was typed, and `name` has a service's task in its place.
     const request = readRequest(name, command.args[0], flags);
     explainInterrupt();
+    const task = request.kind === 'path' ? request.text.split(':')[0] : (request.names?.task ?? request.names?.stack);
+    if (task !== undefined && !(await recallFromTrash(client, task, flags))) return;
     if (request.kind === 'path') await restoreOnePath(client, request.text, flags);
+    else if (flags.trash !== undefined) await restoreFromTrash(client, request.names, flags);
     else if (request.isOffsite) await restoreFromSnapshot(client, request.names, flags, loadRestores);
     else if (request.names === undefined) await showRestorable(client, flags);
     else await restoreFromCluster(client, request.names, flags);

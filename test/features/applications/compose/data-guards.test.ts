@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { ApiClient } from '#client/api-client.ts';
-import { keptByDocker } from '#features/applications/compose/cli/down.ts';
+import { keptByDocker } from '#features/applications/compose/cli/down-volumes.ts';
 import { otherNames, renameWarnings } from '#features/applications/compose/cli/other-names.ts';
 import { findExistingData } from '#features/applications/compose/cli/up-engine.ts';
 import { serviceMounts, translateProject } from '#features/applications/compose/translate/stack.ts';

@@ -26,7 +26,7 @@ it.each([
     );
     const client = {
       json: async () => ({ tasks: ['s-db'], items: [{ importedAt }] }),
-      get: async () => ({ adoption, items: [] }),
+      get: async () => ({ adoption, items: [], tasks: [] }),
     };
     await down(client as never, { cwd: dir, environment: {}, readFile }, {});
     const notes = write.mock.calls.join('');

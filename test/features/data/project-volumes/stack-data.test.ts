@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { dataOwnersOf, isStackData, movedVolumes, stacks } from '#features/applications/compose/model.ts';
-import { removeStack } from '#features/applications/compose/core/commands.ts';
+import { removeStack } from '#features/applications/compose/core/removal.ts';
 import type { MountContext } from '#features/data/project-volumes/context.ts';
 import { storeSnapshot } from '#features/data/project-volumes/core.ts';
 import { arrangeVolumes, locateVolumes } from '#features/data/project-volumes/stored-volumes.ts';

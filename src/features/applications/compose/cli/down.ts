@@ -1,19 +1,23 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
+import { ignoreNotFound } from '#model/errors.ts';
+import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { noteFreedSpace } from '#terminal/freed-space.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
+import { noteDeletedData } from '#terminal/trash-note.ts';
 import { mountedHere, unmountCommand, unmountFolder } from '#features/data/live-folders/client.ts';
 import { locate, projectVolumes, removeProjectFiles } from '#features/data/project-volumes/client.ts';
-import { isBindVolume, planMounts } from '#features/data/project-volumes/document.ts';
+import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
-import type { StackChange } from '../schemas.ts';
+import type { NamedData, StackRemoval } from '../service/lifecycle-schemas.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
+import { keptByDocker, namedData } from './down-volumes.ts';
 import { withImportedBinds } from './import-binds.ts';
+import { confirmOtherFile, projectInFolder } from './other-file.ts';
 import { stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
 
@@ -30,28 +34,59 @@ export async function down(
   { volumes = false, timeout, yes, rmi }: DownFlags,
 ): Promise<void> {
   const name = findProjectName(options);
-  const kept = volumes && !yes ? keptByDocker(name, await projectVolumes(client, name), options) : [];
-  if (kept.length > 0) {
-    printWarnings([`unlike Docker, this also deletes the cluster's data of ${kept.join(', ')}, with its backups`]);
-    await confirm('Delete it?', yes);
-  }
+  const isOther = await confirmOtherFile(client, projectInFolder(options), { yes: yes === true });
+  // Its binds and anonymous volumes may have the same names as those of the stack.
+  const named = volumes ? (isOther ? { volumes: [], tasks: [] } : await namedData(client, options)) : undefined;
+  if (volumes && !yes) await confirmBinds(client, name, options, named);
   const images = rmi && (await findImagesToRemove(client, options, rmi, []));
   note(`stopping ${name}`);
-  const route = stackRoute(name) + queryString({ volumes, timeout });
-  const { tasks, warnings = [] } = await whileElecting(() => client.json<StackChange>('DELETE', route));
+  const change = await whileElecting(() => remove(client, name, named ?? volumes, timeout));
+  const { tasks, warnings = [], trash, kept } = change;
+  const isAllDeleted = volumes && kept === undefined;
   printWarnings(warnings);
-  if (volumes) await whileElecting(() => removeProjectFiles(client, name));
+  if (isAllDeleted) await whileElecting(() => removeProjectFiles(client, name));
   for (const task of tasks) print(`${task} removed`);
-  if (volumes) noteFreedSpace();
   for (const { directory } of (await mountedHere(client)).filter(({ stack }) => stack === name))
-    if (volumes) await unmountFolder(client, directory, 'its files were deleted with the volumes');
+    if (isAllDeleted) await unmountFolder(client, directory, 'its files were deleted with the volumes');
     else
       note(
         `${directory} gives errors until the next up, and its files stay in the cluster; to remove it: ${unmountCommand(directory)}`,
       );
   if (tasks.length === 0) note(`${name} has no services`);
+  if (kept !== undefined) {
+    note(`kept ${shortList(kept, 10)}, which the files here do not name`);
+    note(`to delete all data of ${name}: task-org compose -p ${name} down -v`);
+  }
+  if (isAllDeleted || trash !== undefined) noteDeletedData(trash?.[0]);
   if (!volumes && tasks.length > 0) await noteOutdatedCopies(client, options);
   if (images) await removeImages(client, images);
+}
+
+async function confirmBinds(client: ApiClient, name: string, options: LoadOptions, named?: NamedData): Promise<void> {
+  const deleted = (await projectVolumes(client, name)).filter((volume) => named?.volumes.includes(volume) ?? true);
+  const binds = keptByDocker(name, deleted, options);
+  if (binds.length === 0) return;
+  printWarnings([`unlike Docker, this also deletes the cluster's data of ${binds.join(', ')}, with its backups`]);
+  await confirm('Delete it?', false);
+}
+
+async function remove(
+  client: ApiClient,
+  name: string,
+  data: boolean | NamedData,
+  timeout: number | undefined,
+): Promise<StackRemoval> {
+  if (typeof data === 'boolean')
+    return await client.json('DELETE', stackRoute(name) + queryString({ volumes: data, timeout }));
+  const change = await client
+    .json<StackRemoval>('POST', `${stackRoute(name)}/down`, { ...data, timeout })
+    .catch(ignoreNotFound);
+  if (change !== undefined) return change;
+  // A peer of an earlier release deletes all data or none.
+  const kept = (await projectVolumes(client, name)).filter((volume) => !data.volumes.includes(volume));
+  if (kept.length === 0) return await remove(client, name, true, timeout);
+  printWarnings(['no data is deleted: deleting only a part of it needs this release on every machine']);
+  return { ...(await remove(client, name, false, timeout)), kept };
 }
 
 /** Nothing is written back, so `docker compose up` would start on older data, or none. */
@@ -73,23 +108,3 @@ async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Prom
   const isImported = stored.some(({ importedAt }) => importedAt !== 0) || holdings.some((one) => one.importedFrom);
   if (adoption !== undefined || isImported) note('to go back to Docker with it, run sudo task-org eject');
 }
-
-/** Docker's `down -v` leaves binds and external volumes alone. Here they share their backups with the other volumes. */
-export function keptByDocker(project: string, volumes: readonly string[], options: LoadOptions): string[] {
-  const { holdings = [], external = [] } =
-    declaredMounts({ ...options, profiles: ['*'] }) ?? declaredMounts(options) ?? {};
-  return volumes.flatMap((volume) => {
-    const uses = holdings.filter((one) => one.volume === volume);
-    const { path, dockerName = '' } = uses[0] ?? {};
-    if (path !== undefined) return uses.some(({ isData }) => isData) ? path : [];
-    if (external.includes(dockerName)) return `the external volume ${dockerName}`;
-    return uses.length === 0 && isBindVolume(project, volume) ? `the bind ${volume}` : [];
-  });
-}
-
-const declaredMounts = (options: LoadOptions) =>
-  unlessInvalid(() => {
-    const project = loadProject(options);
-    const external = Object.values(project.model.volumes ?? {}).flatMap((one) => (one.external ? one.name : []));
-    return { holdings: planMounts(project, serviceMounts(project)).holdings, external };
-  });

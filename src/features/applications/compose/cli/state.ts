@@ -3,9 +3,10 @@ import type { ApiClient } from '#client/api-client.ts';
 import { clientAction } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
+import { noteDeletedData } from '#terminal/trash-note.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { findProjectName } from '../loader/load-project.ts';
-import type { StackChange } from '../schemas.ts';
+import type { StackRemoval } from '../service/lifecycle-schemas.ts';
 import { loadOptions, projectName, stackRoute } from './project.ts';
 import { listServices } from './replicas.ts';
 import { waitForStack } from './wait.ts';
@@ -64,8 +65,13 @@ const inFile = async (client: ApiClient, compose: Command, named: readonly strin
   (await import('./other-file.ts')).servicesOfFile(client, await loadOptions(compose), named);
 
 async function change(client: ApiClient, stack: string, verb: string, body: object): Promise<string[]> {
-  const { tasks, warnings = [] } = await client.json<StackChange>('POST', `${stackRoute(stack)}/${verb}`, body);
+  const {
+    tasks,
+    warnings = [],
+    trash = [],
+  } = await client.json<StackRemoval>('POST', `${stackRoute(stack)}/${verb}`, body);
   printWarnings(warnings);
+  for (const entry of trash) noteDeletedData(entry);
   return tasks;
 }
 
@@ -114,7 +120,7 @@ function rmCommand(compose: Command): void {
     .description("remove stopped services and their containers' files; named volumes and their backups stay")
     .option('-f, --force', 'do not ask')
     .option('-s, --stop', 'stop running ones first')
-    .option('-v, --volumes', 'also delete anonymous volumes');
+    .option('-v, --volumes', 'also delete anonymous volumes, which stay in the trash for 7 days');
   type Flags = { force?: boolean; stop?: boolean; volumes?: boolean };
   clientAction(command, async (client, names: string[], { force, stop, volumes }: Flags) => {
     const chosen = await inFile(client, compose, names);

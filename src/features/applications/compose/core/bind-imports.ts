@@ -6,7 +6,7 @@ import { HOST_PATHS_VERSION, isDataPath, isPerMachine, overlaps } from '#model/h
 import { Closed } from '#model/record-schemas.ts';
 import { AbsolutePath } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { removeStack } from './commands.ts';
+import { removeStack } from './removal.ts';
 
 // A host path counts as imported from the log entry that deploys its volume, until the stack's data is deleted. The record follows
 // from the task specs, so a failed import leaves none, and a cluster restored from an export has it again.
@@ -17,6 +17,7 @@ export const MAX_IMPORTS = 256;
 export const bindImports = defineRecord({
   prefix: 'bind-import',
   since: HOST_PATHS_VERSION,
+  restorable: true,
   schema: Closed({ paths: Type.Array(AbsolutePath(''), { maxItems: MAX_IMPORTS }) }),
 });
 

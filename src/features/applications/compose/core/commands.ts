@@ -1,15 +1,11 @@
 import { type Static, Type } from 'typebox';
-import { adoptions } from '#core/state/adoptions.ts';
-import { dataSetsOf } from '#core/state/apply-data.ts';
 import { taskDesire, taskRemove, taskSubmit, taskUpdate } from '#core/state/apply-tasks.ts';
-import { addEvent, deleteDataSet, putTask } from '#core/state/change.ts';
-import { activeVolume, discardVolumesOf, IN_PLACE_VERSION } from '#core/state/replicated-volumes.ts';
+import { addEvent, putTask } from '#core/state/change.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { definitionVersion, EDITED_MEANWHILE } from '#core/state/definition-version.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { dataSetOf } from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command, CommandMeta } from '#model/commands.ts';
@@ -33,7 +29,8 @@ import {
   stagedParts,
 } from '../model.ts';
 import { AdoptionStep, adoptionRefusal, applyAdoption } from './adoption.ts';
-import { addRevision, closeRevision, dropRevisions, presentRevision, revisionRefusal } from './revisions.ts';
+import { addRevision, closeRevision, presentRevision, revisionRefusal } from './revisions.ts';
+import { dataOwnersAfter } from './removal.ts';
 import { enforcesNetworks } from './stack-networks.ts';
 import { type Deployment, type PlanStep, planDeployment } from './plan.ts';
 
@@ -219,43 +216,6 @@ function holdersAfter(
   const all = [...earlier, ...moved].slice(-STACK_LIMITS.movedVolumes);
   return all.length === 0 ? {} : { volumeHolders: Object.fromEntries(all) };
 }
-
-function dataOwnersAfter({ state }: Change, stack: string, removed: readonly TaskRecord[]): string[] {
-  // With `history: offsite`, a task leaves a replicated volume and no backup.
-  const hasVolume = (name: string): boolean =>
-    clusterSupports(state, IN_PLACE_VERSION) && activeVolume(state, dataSetOf(name, 0)) !== undefined;
-  const hasData = (name: string): boolean =>
-    !state.taskNames.has(name) && (dataSetsOf(state, name).length > 0 || hasVolume(name));
-  const earlier = stacks.get(state, stack)?.dataOwners.filter(hasData) ?? [];
-  // A task's first backup may arrive after its removal.
-  const added = removed.filter(({ spec }) => spec.backup !== undefined || hasData(spec.name));
-  return [...new Set([...earlier, ...added.map(({ spec }) => spec.name)])].slice(-STACK_LIMITS.dataOwners);
-}
-
-/** Removes all tasks of a stack; with `data`, also their backups. Removing a stack that does not exist does nothing. */
-export const removeStack = defineCommand({
-  name: 'stack.remove',
-  since: 8,
-  schema: Closed({ name: StackName, data: Type.Boolean() }),
-  apply: (change, { name, data }) => {
-    const { state, by, at } = change;
-    const record = stacks.get(state, name);
-    const tasks = stackTasks(state, name);
-    if (data) adoptions.delete(change, name);
-    closeRevision(change, name);
-    dropRevisions(change, name, data);
-    if (record === undefined && tasks.length === 0) return OK;
-    for (const { id } of tasks) taskRemove(change, { type: 'task.remove', by, at, taskId: id, data });
-    const dataOwners = dataOwnersAfter(change, name, tasks);
-    if (data) for (const set of dataOwners.flatMap((owner) => dataSetsOf(state, owner))) deleteDataSet(change, set);
-    if (data && clusterSupports(state, IN_PLACE_VERSION))
-      for (const owner of dataOwners) discardVolumesOf(change, owner);
-    if (data || record === undefined || dataOwners.length === 0) stacks.delete(change, name);
-    else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });
-    addEvent(change, 'stack.removed', name, `stack ${name} removed${data ? ', with its data' : ''}`);
-    return OK;
-  },
-});
 
 /**
  * The commands that deploy a stack, to be proposed in order. Pure, so a leader controller can return them. `id` names this

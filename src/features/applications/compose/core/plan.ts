@@ -79,7 +79,7 @@ function withoutVolumesOf(state: ClusterState, holders: readonly string[] | unde
 }
 
 /** Other features judge the tasks as they will be afterwards: two services may swap a port, but not share one. */
-function checkFeatures(state: ClusterState, steps: readonly PlanStep[]): Refusal | undefined {
+export function checkFeatures(state: ClusterState, steps: readonly PlanStep[]): Refusal | undefined {
   const after = { ...state, tasks: new Map(state.tasks), taskNames: new Map(state.taskNames) };
   const changed: TaskRecord[] = [];
   for (const [i, { action, task, spec }] of steps.entries()) {

@@ -36,7 +36,7 @@ export const RevisionRecord = Closed({
 });
 export type RevisionRecord = Static<typeof RevisionRecord>;
 
-const STORED = { since: REVISIONS_VERSION, exported: true };
+const STORED = { since: REVISIONS_VERSION, exported: true, restorable: true };
 /** The key is `STACK.REVISION`. */
 export const revisions = defineRecord({ prefix: 'stack-revision', schema: RevisionRecord, ...STORED });
 /** The key is `ID.PART`. */
@@ -132,11 +132,11 @@ export function addRevision(change: Change, stack: string, revision: number, ste
 export function dropRevisions(change: Change, name: string, withData: boolean): void {
   const all = [...revisions.all(change.state).values()].sort((a, b) => b.at - a.at || (keyOf(a) < keyOf(b) ? -1 : 1));
   const removed = new Set(all.flatMap(({ stack }) => (stack === name || stacks.get(change.state, stack) ? [] : stack)));
-  const dropped = [...[...removed].slice(REMOVED_STACKS_KEPT - 1), ...(withData ? [name] : [])];
-  prune(
-    change,
-    all.filter(({ stack }) => dropped.includes(stack)),
-  );
+  const of = (names: readonly string[]): RevisionRecord[] => all.filter(({ stack }) => names.includes(stack));
+  const [oldest, own] = [[...removed].slice(REMOVED_STACKS_KEPT - 1), withData ? [name] : []];
+  // Only this stack's files belong in its entry of the trash.
+  if (change.trash !== undefined) prune({ ...change, trash: undefined }, of(oldest));
+  prune(change, of(change.trash === undefined ? [...oldest, ...own] : own));
 }
 
 /** `cluster restore` imports revisions oldest first. A revision is ignored if the cluster has a later one. */

@@ -12,7 +12,7 @@ import { holderSpecs } from '../core/adoption.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { stackTasks } from '../model.ts';
 import { DeployRequest, StackParams as params } from '../schemas.ts';
-import { takeDown } from './lifecycle.ts';
+import { takeDown } from './take-down.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 
 const BeginRequest = fields({ attempt: Attempt, choices: AdoptionChoices, deployment: DeployRequest });

@@ -2,7 +2,15 @@ import { type TSchema, Type } from 'typebox';
 import type { ApiContext } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { StackChange, StackParams as params } from '../schemas.ts';
-import { Binds, KillRequest, RemoveRequest, RestartRequest, StartRequest, StopRequest } from './lifecycle-schemas.ts';
+import {
+  Binds,
+  KillRequest,
+  RemoveRequest,
+  RestartRequest,
+  StackRemoval,
+  StartRequest,
+  StopRequest,
+} from './lifecycle-schemas.ts';
 import { type PartsOf, removeServices } from './remove-services.ts';
 import { bindsToStart, killServices, startServices, stopServices } from './service-orders.ts';
 import type { SendSignal } from './signals.ts';
@@ -28,7 +36,10 @@ export function lifecycleRoutes(app: Routes, api: ApiContext, sendSignal: SendSi
   );
   app.post(
     '/stacks/:name/rm',
-    order('Remove stopped services of a stack; their data stays', RemoveRequest),
+    route('operator', 'Remove stopped services of a stack; their data stays', StackRemoval, {
+      params,
+      body: RemoveRequest,
+    }),
     (request) => removeServices(api, request.params.name, request.body, partsOf),
   );
 

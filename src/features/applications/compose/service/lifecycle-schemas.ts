@@ -1,7 +1,10 @@
 import { type Static, Type } from 'typebox';
+import { LIMITS } from '#model/limits.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
 import { SEED_PATTERN } from '#model/task-spec.ts';
-import { Flag } from '../schemas.ts';
+import { TrashRef } from '#services/api/schemas-trash.ts';
+import { STACK_LIMITS } from '../model.ts';
+import { Flag, StackChange } from '../schemas.ts';
 
 // Bodies of the routes that stop, start, signal and remove a stack's services.
 
@@ -32,6 +35,24 @@ export const KillRequest = Closed({
   signal: Type.Optional(Type.String({ maxLength: 16, description: 'SIGKILL by default' })),
 });
 export type KillRequest = Static<typeof KillRequest>;
+
+const Names = (description: string) =>
+  Type.Array(Type.String({ maxLength: 63 }), { maxItems: STACK_LIMITS.services * LIMITS.volumesPerTask, description });
+
+const NamedData = Closed({
+  volumes: Names('the volumes to delete, by their names in task documents'),
+  tasks: Names('the tasks whose anonymous volumes are deleted'),
+});
+export type NamedData = Static<typeof NamedData>;
+
+export const DownRequest = Closed({ ...NamedData.properties, timeout });
+
+export const StackRemoval = Type.Object({
+  ...StackChange.properties,
+  trash: Type.Optional(Type.Array(TrashRef)),
+  kept: Type.Optional(Type.Array(Type.String(), { description: 'the data that stays because it was not named' })),
+});
+export type StackRemoval = Static<typeof StackRemoval>;
 
 export const RemoveRequest = Closed({
   services,

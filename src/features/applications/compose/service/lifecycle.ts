@@ -1,18 +1,12 @@
-import { adoptionPhase } from '#core/state/adoptions.ts';
 import { replacementOf } from '#core/state/replacements.ts';
 import { ownSpec } from '#core/state/volume-holds.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
-import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
-import { stopInOrder } from '#services/api/stop-task.ts';
-import { removeStack } from '../core/commands.ts';
-import { stopWaves } from '../core/start-plan.ts';
 import { holdRefusal } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
-import type { StackChange } from '../schemas.ts';
-import { joinerWarnings } from './joined-container.ts';
 
 /** The records version in which a stop or restart can name a grace, keep files and deliver binds. */
 export const ORDERS_SINCE = 9;
@@ -45,26 +39,6 @@ export async function orderStop(api: ApiContext, task: TaskRecord, timeout: numb
   if (staysStopped && timeout !== 0) return;
   const grace = timeout !== undefined && { graceMs: timeout * 1000 };
   await commitDesire(api, `stop ${task.spec.name}`, task, { desired: 'stopped', restart: false, ...grace });
-}
-
-/** Stops the services in order, so that their last writes are backed up, and removes them. */
-export async function takeDown(api: ApiContext, name: string, data: boolean, timeout?: number): Promise<StackChange> {
-  const tasks = stackTasks(api.driver.peer.state(), name);
-  if (timeout !== undefined) expectOrders(api, 'a timeout');
-  // The holders of an adoption have a partial copy, which needs no backup.
-  const isChecked = !data && adoptionPhase(api.driver.peer.state(), { stack: name }) !== 'copying';
-  const warnings = joinerWarnings(api.driver.peer.state(), tasks);
-  for (const wave of stopWaves(tasks))
-    await Promise.all(
-      // A one-off task, or the holder of its volumes, may have been removed meanwhile.
-      wave.map((task) =>
-        orderStop(api, task, timeout)
-          .catch(ignoreNotFound)
-          .then(async () => warnings.push(...(await stopInOrder(api, { ...task, desired: 'stopped' }, isChecked)))),
-      ),
-    );
-  await commitAndApply(api, `stack ${name}`, removeStack.create(metaOf(api), { name, data }));
-  return { tasks: tasks.map(({ spec }) => spec.name), ...(warnings.length > 0 && { warnings }) };
 }
 
 /** The stack's tasks, and those of the named services. Without names, all are chosen. */

@@ -1,13 +1,14 @@
 import type { TaskRecord } from '#model/records.ts';
 import { isReproducible } from '#model/task-mounts.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
+import { removeWithData } from '#services/api/move-to-trash.ts';
+import type { TrashRef } from '#services/api/schemas-trash.ts';
 import { stopInOrder } from '#services/api/stop-task.ts';
 import { anonymousVolume } from '#features/data/project-volumes/document.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { isHolder, isStopped, stopWaves } from '../core/start-plan.ts';
 import { stacks } from '../model.ts';
-import type { StackChange } from '../schemas.ts';
-import type { RemoveRequest } from './lifecycle-schemas.ts';
+import type { RemoveRequest, StackRemoval } from './lifecycle-schemas.ts';
 import { chooseServices } from './lifecycle.ts';
 import { stopInWaves } from './service-orders.ts';
 
@@ -22,7 +23,7 @@ export async function removeServices(
   name: string,
   request: RemoveRequest,
   partsOf: PartsOf,
-): Promise<StackChange> {
+): Promise<StackRemoval> {
   const { all, chosen } = chooseServices(api, name, request.services);
   const services = chosen.filter((task) => !isHolder(all, task) && (request.stop === true || isStopped(task)));
   if (services.length === 0) return { tasks: [] };
@@ -34,12 +35,13 @@ export async function removeServices(
   for (const task of removed) warnings.push(...(await stopInOrder(api, { ...task, desired: 'stopped' }, true)));
   const meta = metaOf(api);
   const shares = await Promise.all(services.map((task) => request.volumes && anonymousShare(name, task, partsOf)));
-  for (const [i, { id: taskId, spec }] of services.entries()) {
-    if (shares[i] === 'all')
-      await commitAndApply(api, `stack ${name}`, { type: 'task.remove', ...meta, taskId, data: true });
+  const trash: TrashRef[] = [];
+  for (const [i, task] of services.entries()) {
+    const entry = shares[i] === 'all' && (await removeWithData(api, { ...task, desired: 'stopped' })).trash;
+    if (entry) trash.push(entry);
     if (shares[i] === 'some')
       warnings.push(
-        `the anonymous volumes of ${spec.service} stay, because other data or replicas may share their backups; down -v deletes all`,
+        `the anonymous volumes of ${task.spec.service} stay, because other data or replicas may share their backups; down -v deletes all`,
       );
   }
   const id = Buffer.from(api.random.bytes(16)).toString('base64url');
@@ -47,7 +49,7 @@ export async function removeServices(
   const remove = removed.map(({ spec }) => spec.name);
   for (const command of deploymentCommands(meta, { name, id, source, specs: [], remove }))
     await commitAndApply(api, `stack ${name}`, command);
-  return { tasks: services.map(({ spec }) => spec.name), warnings };
+  return { tasks: services.map(({ spec }) => spec.name), warnings, ...(trash.length > 0 && { trash }) };
 }
 
 /** Whether its data is in anonymous volumes only. Its backups may also hold volumes that it no longer mounts. */

@@ -8,16 +8,18 @@ import { NetworkName } from '#model/task-spec.ts';
 import { revisions } from '../core/revisions.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
 import { DeploymentId, StackNetwork } from '../model.ts';
-import { DeployRequest, DeployView, StackChange, StackDetail, StackParams as params, StackView } from '../schemas.ts';
+import { DeployRequest, DeployView, StackDetail, StackParams as params, StackView } from '../schemas.ts';
 import { adoptionRoutes } from './adoption.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
 import { definitionRoutes } from './definition-routes.ts';
 import { deploy } from './deploy.ts';
 import { filesRoutes } from './files-routes.ts';
-import { timeout } from './lifecycle-schemas.ts';
-import { findStack, takeDown } from './lifecycle.ts';
+import { DownRequest, StackRemoval, timeout } from './lifecycle-schemas.ts';
+import { findStack } from './lifecycle.ts';
+import { selectNamedData } from './named-data.ts';
 import { authorOf } from './stored-files.ts';
+import { type SelectData, takeDown } from './take-down.ts';
 import { viewStack } from './views.ts';
 
 export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
@@ -29,13 +31,25 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   definitionRoutes(app, api, volumes);
   filesRoutes(app, api, volumes);
   const querystring = fields({
-    volumes: flag('also delete its data and backups'),
+    volumes: flag('also delete its data and backups, which go to the trash'),
     timeout,
   });
   app.delete(
     '/stacks/:name',
-    route('operator', 'Stop and remove a stack; its data stays', StackChange, { params, querystring }),
+    route('operator', 'Stop and remove a stack; its data stays', StackRemoval, { params, querystring }),
     (request) => takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout),
+  );
+  app.post(
+    '/stacks/:name/down',
+    route('operator', 'Stop and remove a stack, and move only the named data to the trash', StackRemoval, {
+      params,
+      body: DownRequest,
+    }),
+    ({ params: { name: stack }, body }) => {
+      const select: SelectData = (unsaved) =>
+        selectNamedData(api.driver.peer.state(), volumes, { ...body, stack, unsaved });
+      return takeDown(api, stack, select, body.timeout);
+    },
   );
 }
 

@@ -24,7 +24,7 @@ import { aimOf, hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
 import { type BackupContext, epochIdFor, newestOf } from './context.ts';
-import { dataOf, isInVolume } from './volume-context.ts';
+import { dataOf, flushVolume, isInVolume } from './volume-context.ts';
 import { untilStalled } from './set-locks.ts';
 import type { Writer } from './snapshots.ts';
 import type { Instant } from '#ports/data-trees.ts';
@@ -300,7 +300,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (set === undefined) return;
       startTimes.set(replicaId, clock.mono());
       const isNeeded = neededForRestore.delete(set) && of !== undefined && isBeingReplaced(of.replica.taskId);
-      if (owed === undefined && of?.policy.history === 'offsite' && !isNeeded) return;
+      if (owed === undefined && of?.policy.history === 'offsite' && !isNeeded) return await flushVolume(ctx, set);
       // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
       const stallMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataStallMs : FINAL_BACKUP_STALL_MS;
       // A replicated task that starts again has its data in the volume, and must not stay down for a backup that takes hours.

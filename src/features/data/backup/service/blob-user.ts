@@ -2,6 +2,7 @@ import { LEASES_VERSION } from '#core/backup/holders.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { backupsHeldBy, liveRoots } from '#core/backup/repair.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
+import { trashedData } from '#core/state/trash.ts';
 import { backupOf, type ChunkId, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { MonoMs } from '#model/ids.ts';
@@ -12,7 +13,7 @@ import { allStamps, isInVolume } from './volume-context.ts';
 
 /** Keeps every recorded backup and branch, and the last snapshot of all data on this machine. */
 export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | undefined): BlobUser => ({
-  inUse: () => ctx.peer.state().dataSets.size > 0,
+  inUse: () => ctx.peer.state().dataSets.size > 0 || trashedData.all(ctx.peer.state()).size > 0,
   writingSince,
   snapshots: async () => {
     const { peer, local } = ctx;
@@ -34,7 +35,10 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
     for (const root of indexes) roots.delete(root);
     return { roots, held, indexes };
   },
-  holdersOf: (root) => [...ctx.peer.state().dataSets.values()].flatMap((set) => backupOf(set, root)?.holders ?? []),
+  holdersOf: (root) =>
+    [...ctx.peer.state().dataSets.values(), ...trashedData.all(ctx.peer.state()).values()].flatMap(
+      (set) => backupOf(set, root)?.holders ?? [],
+    ),
 });
 
 /**

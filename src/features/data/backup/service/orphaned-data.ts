@@ -3,7 +3,8 @@ import { isSaved, type LocalStamp } from '#core/backup/start.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { epochIdOf } from '#core/state/epoch-id.ts';
-import { type DataSetId, newestBackup, partsOfDataSet } from '#model/backups.ts';
+import { trashedSetOf } from '#core/state/trash.ts';
+import { backupOf, type DataSetId, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { sameGeneration } from '#model/generation.ts';
@@ -105,9 +106,10 @@ export const needsBackup = (ctx: BackupContext, stamp: LocalStamp): boolean =>
 /** Whether the last snapshot reached no holder or no master, and the cluster would still accept it. */
 function awaitsRecord(ctx: BackupContext, stamp: LocalStamp): boolean {
   if (stamp.parent === stamp.root || isSavedHere(ctx, stamp)) return false;
-  const { tasks, dataSets } = ctx.peer.state();
-  const task = tasks.get(stamp.taskId);
-  return task === undefined ? dataSets.has(stamp.set) : task.spec.backup !== undefined;
+  const state = ctx.peer.state();
+  const task = state.tasks.get(stamp.taskId);
+  if (task !== undefined) return task.spec.backup !== undefined;
+  return state.dataSets.has(stamp.set) || trashedSetOf(state, stamp.set, stamp.taskId) !== undefined;
 }
 
 export const isSavedHere = ({ peer }: Pick<BackupContext, 'peer'>, stamp: LocalStamp): boolean =>
@@ -119,10 +121,16 @@ export const isBackedUp = (ctx: Pick<BackupContext, 'peer'>, stamp: LocalStamp):
 
 /**
  * Whether an operator removed the data, with its task or later, even if a new task has the same name. A missing record
- * is no evidence for data that was never recorded.
+ * is no evidence for data that was never recorded. Data whose set is in the trash counts only once a backup has its last writes.
  */
-export const wasRemoved = ({ peer }: Pick<BackupContext, 'peer'>, { set, taskId, recorded }: LocalStamp): boolean =>
-  recorded === true && !peer.state().dataSets.has(set) && !peer.state().tasks.has(taskId);
+export function wasRemoved({ peer }: Pick<BackupContext, 'peer'>, stamp: LocalStamp): boolean {
+  const { set, taskId, recorded, partial, settled, root, parent } = stamp;
+  const state = peer.state();
+  const trashed = trashedSetOf(state, set, taskId)?.record;
+  if (trashed === undefined) return recorded === true && !state.dataSets.has(set) && !state.tasks.has(taskId);
+  const isRecorded = root !== null && ((recorded === true && parent === root) || backupOf(trashed, root) !== undefined);
+  return partial === true || (settled && isRecorded);
+}
 
 export async function removeData(ctx: BackupContext, stamp: LocalStamp): Promise<void> {
   const aside = await ctx.local.setAside(stamp, stamp.parts);

@@ -1,4 +1,5 @@
 import { dataKey } from '#core/state/keys.ts';
+import { trashedData } from '#core/state/trash.ts';
 import { type DataSetId, type DataSetRecord, newestBackup } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { NoticeBus } from '#services/api/context.ts';
@@ -23,9 +24,13 @@ export function watchRemovals(
   { peer, blobs }: Pick<BackupContext, 'peer'> & { readonly blobs: Pick<BackupContext['blobs'], 'noteRemoval'> },
 ): void {
   const seen = new Map(peer.state().dataSets);
+  let trashedSets = trashedData.all(peer.state()).size;
   notices.subscribe((notice) => {
     if (notice.type !== 'records-changed') return;
     const { dataSets } = peer.state();
+    const { size } = trashedData.all(peer.state());
+    if (size < trashedSets) blobs.noteRemoval();
+    trashedSets = size;
     const changed =
       notice.keys === 'all'
         ? [...seen.keys(), ...dataSets.keys()]

@@ -1,5 +1,6 @@
 import { partDirectory } from '#adapters/data-dir/data-root.ts';
 import { localDataIn } from '#adapters/data-dir/local-data.ts';
+import { runProgram } from '#adapters/process/run-program.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import type { DataSetId } from '#model/backups.ts';
@@ -26,6 +27,14 @@ export function dataOf(ctx: BackupContext, set: DataSetId): BackupContext {
   throw new TaskOrgError('busy', 'its replicated volume is not mounted here, or waits for its copies', {
     retryable: true,
   });
+}
+
+const FLUSH_MS = 60_000;
+
+/** Sends a stopped replica's cached writes to all copies of its volume. Its removal may end the connections before the unmount. */
+export async function flushVolume({ volumes }: BackupContext, set: DataSetId): Promise<void> {
+  const root = volumes?.rootOf(set);
+  if (root !== undefined) await runProgram(['sync', '-f', root], { signal: AbortSignal.timeout(FLUSH_MS) });
 }
 
 export function inVolume(ctx: BackupContext, dataRoot: string): BackupContext {

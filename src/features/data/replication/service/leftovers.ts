@@ -9,6 +9,7 @@ import {
   replicatedVolumes,
   type VolumeRecord,
 } from '#core/state/replicated-volumes.ts';
+import { isTrashedVolume } from '#core/state/trash.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { TaskOrgError } from '#model/errors.ts';
@@ -71,6 +72,7 @@ export class Leftovers {
     const { driver, mounter, link, dataDir, clock } = this.#ctx;
     const state = driver.peer.state();
     if (discardedVolumes.get(state, id) !== undefined) return true;
+    if (isTrashedVolume(state, id)) return false;
     const [set = described] = [...replicatedVolumes.all(state)].flatMap(([key, one]) =>
       one.id === id ? [key as DataSetId] : [],
     );

@@ -1,4 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
+import { listTrash } from '#features/data/trash/cli.ts';
 import { completedAt } from '#model/backups.ts';
 import { shortList } from '#model/short-list.ts';
 import type { TaskView } from '#services/api/schemas.ts';
@@ -62,6 +63,8 @@ export async function showRestorable(client: ApiClient, flags: Flags): Promise<v
   note(
     'Next: task-org restore TASK, STACK or TASK:PATH lists its backups. With --offsite it lists off-site snapshots.',
   );
+  const trashed = [...new Set((await listTrash(client)).map(({ name }) => name))];
+  if (trashed.length > 0) note(`In the trash, which task-org restore --trash lists: ${shortList(trashed, 10)}.`);
 }
 
 function describeKind({ kind, reason, held, pinned, newest }: BackupView): string {

@@ -9,6 +9,7 @@ import type { BackupView } from '#services/api/schemas-data.ts';
 import { type Listing, note, printWarnings, utcTime } from '#terminal/output.ts';
 import { notePointInTime, parsePointInTime } from '#terminal/point-in-time.ts';
 import { askForChoice, namesLike, showBackups } from './choices.ts';
+import { trashedUnder, trashHint } from './from-trash.ts';
 import { optionsOf, untilRunning } from './outcome.ts';
 import { argumentOf, type Flags, invalid, type Names, type Subject, subjectOf } from './request.ts';
 
@@ -64,6 +65,11 @@ async function findHistory(client: ApiClient, names: Names): Promise<History> {
   const [task, stack] = found.map((one) => (one?.sets.some((kept) => kept.length > 0) ? one : undefined));
   const meant = subjectOf({ task: task?.name, stack: stack?.name })?.kind === 'task' ? task : stack;
   if (meant !== undefined) return meant;
+  const [trashed] = await trashedUnder(client, names);
+  if (trashed !== undefined)
+    throw new TaskOrgError('not_found', `the cluster has no backup of ${names.stack} outside the trash`, {
+      hint: trashHint(trashed),
+    });
   const known = found.find(Boolean);
   if (known !== undefined) throw await noBackups(client, known);
   throw new TaskOrgError('not_found', `the cluster has no task or stack ${names.stack}, and no data of one`, {
@@ -72,16 +78,19 @@ async function findHistory(client: ApiClient, names: Names): Promise<History> {
 }
 
 /** Points to the off-site snapshots, which reach further back. */
-function requireOldEnough(history: History, atMs: number): void {
+async function requireOldEnough(client: ApiClient, history: History, atMs: number): Promise<void> {
   const backups = history.sets.flat().filter(({ kind }) => kind !== 'branch');
   const oldestAt = Math.min(...backups.map(completedAt));
   if (oldestAt <= atMs || backups.length === 0) return;
   const command = `task-org restore ${argumentOf(history)}`;
+  const [trashed] = await trashedUnder(client, { task: history.name });
   throw new TaskOrgError(
     'not_found',
     `the oldest backup of ${history.name} in the cluster is from ${utcTime(oldestAt)} UTC`,
     {
-      hint: `${command} lists its backups, and ${command} --offsite the off-site snapshots`,
+      hint: trashed
+        ? trashHint(trashed)
+        : `${command} lists its backups, and ${command} --offsite the off-site snapshots`,
     },
   );
 }
@@ -94,6 +103,7 @@ export async function restoreFromCluster(client: ApiClient, names: Names, flags:
   if (atMs === undefined && ids.length === 0) {
     showBackups(history.sets, flags);
     printWarnings(history.warnings);
+    for (const entry of (await trashedUnder(client, names)).slice(0, 3)) note(`Also, ${trashHint(entry)}`);
     askForChoice(flags, `task-org restore ${argumentOf(history)}`);
     return note('For one file or folder, write TASK:PATH. For off-site snapshots, add --offsite.');
   }
@@ -101,7 +111,7 @@ export async function restoreFromCluster(client: ApiClient, names: Names, flags:
     throw invalid('a task takes either --at or one backup id');
   if (atMs !== undefined) {
     notePointInTime(`${flags.at}`, atMs);
-    requireOldEnough(history, atMs);
+    await requireOldEnough(client, history, atMs);
   }
   const { restoreTask, restoreStack } = await loadBackupRestores();
   if (kind === 'stack') await restoreStack(client, name, { ids, atMs, timeOf: completedAt }, optionsOf(flags));

@@ -8,6 +8,8 @@ export interface Flags extends ConnectionOptions {
   readonly backup?: string;
   readonly offsite?: true;
   readonly from?: string;
+  /** The id of an entry, if one is given. */
+  readonly trash?: string | true;
   readonly stack?: string;
   readonly delete?: true;
   readonly wholeDatabase?: true;
@@ -55,6 +57,8 @@ export function readRequest(name: string | undefined, typed: string | undefined,
   // A stack's other data sets need a time.
   if (at !== undefined && backup !== undefined && (isOffsite || name?.includes(':')))
     throw invalid('give either --at or --backup, not both');
+  if (flags.trash !== undefined && name?.includes(':'))
+    throw invalid('--trash brings back a whole stack or task, not one path', `restore ${name.split(':')[0]} first`);
   if (name?.includes(':')) return { kind: 'path', text: name };
   if (name?.includes('/'))
     throw invalid(
@@ -65,7 +69,7 @@ export function readRequest(name: string | undefined, typed: string | undefined,
     throw invalid('--whole-database and --part-of-database apply only to TASK:PATH');
   if (stack !== undefined) return { kind: 'whole', names: { stack }, isOffsite };
   if (name !== undefined) return { kind: 'whole', names: { task: name, stack: typed ?? name }, isOffsite };
-  if ((at ?? backup ?? flags.yes) !== undefined)
+  if ((at ?? backup ?? flags.yes) !== undefined && flags.trash === undefined)
     throw invalid('name what to restore: TASK:PATH, a task or a stack', 'task-org restore lists them');
   return { kind: 'whole', names: undefined, isOffsite };
 }

@@ -1,0 +1,113 @@
+import { type Static, Type } from 'typebox';
+import { adoptions, whyNotRunnable } from '#core/state/adoptions.ts';
+import { dataSetsOf } from '#core/state/apply-data.ts';
+import { taskRemove } from '#core/state/apply-tasks.ts';
+import { addEvent, deleteDataSet, putDataSet } from '#core/state/change.ts';
+import { defineCommand } from '#core/state/descriptors.ts';
+import {
+  activeVolume,
+  discardVolume,
+  discardVolumesOf,
+  hasUnsavedWrites,
+  IN_PLACE_VERSION,
+} from '#core/state/replicated-volumes.ts';
+import { OK, refused } from '#core/state/results.ts';
+import { awaitFirstBackups, openTrash } from '#core/state/trash.ts';
+import type { Change, ClusterState } from '#core/state/types.ts';
+import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { LIMITS } from '#model/limits.ts';
+import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
+import type { TaskRecord } from '#model/records.ts';
+import { SeedPrefix } from '#features/data/project-volumes/core.ts';
+import { STACK_LIMITS, StackName, stacks, stackTasks } from '../model.ts';
+import { closeRevision, dropRevisions, revisionsOf } from './revisions.ts';
+
+// Removes a stack, with all, some or none of its data.
+
+/** `rest`: the set's newest backup without the deleted volumes. The set then continues from it, and keeps its earlier backups. */
+const DeletedSet = Closed({ set: DataSetIdSchema, rest: Type.Optional(BackupSchema) });
+export type DeletedSet = Static<typeof DeletedSet>;
+
+const RemoveBody = Closed({
+  name: StackName,
+  data: Type.Boolean(),
+  /** Since version 14: what is deleted goes to the trash. With `data`, so do the project files. Without it, only `sets` are deleted. */
+  trash: Type.Optional(
+    Closed({ seedPrefix: SeedPrefix, sets: Type.Array(DeletedSet, { maxItems: LIMITS.replicasPerTask }) }),
+  ),
+});
+export type RemoveBody = Static<typeof RemoveBody>;
+
+export function dataOwnersAfter({ state }: Change, stack: string, removed: readonly TaskRecord[]): string[] {
+  // With `history: offsite`, a task leaves a replicated volume and no backup.
+  const hasVolume = (name: string): boolean =>
+    clusterSupports(state, IN_PLACE_VERSION) && activeVolume(state, dataSetOf(name, 0)) !== undefined;
+  const hasData = (name: string): boolean =>
+    !state.taskNames.has(name) && (dataSetsOf(state, name).length > 0 || hasVolume(name));
+  const earlier = stacks.get(state, stack)?.dataOwners.filter(hasData) ?? [];
+  // A task's first backup may arrive after its removal.
+  const added = removed.filter(({ spec }) => spec.backup !== undefined || hasData(spec.name));
+  return [...new Set([...earlier, ...added.map(({ spec }) => spec.name)])].slice(-STACK_LIMITS.dataOwners);
+}
+
+/** Removes all tasks of a stack; with `data`, also their backups. Removing a stack that does not exist does nothing. */
+export const removeStack = defineCommand({
+  name: 'stack.remove',
+  since: 8,
+  schema: RemoveBody,
+  apply: (change, { name, data, trash }) => {
+    const { state, by, at } = change;
+    const record = stacks.get(state, name);
+    const tasks = stackTasks(state, name);
+    const outdated = trash?.sets.find((one) => isOutdated(state, one));
+    if (outdated !== undefined) return refused('stale', `${outdated.set} has changed meanwhile; try again`);
+    const exists = record !== undefined || tasks.length > 0 || revisionsOf(state, name).length > 0;
+    if (trash !== undefined && exists && (data || trash.sets.length > 0)) openEntry(change, name, data, tasks);
+    if (data) adoptions.delete(change, name);
+    // A restore from the trash continues that revision.
+    if (change.trash === undefined) closeRevision(change, name);
+    dropRevisions(change, name, data);
+    if (record === undefined && tasks.length === 0) return OK;
+    for (const task of tasks) {
+      if (trash?.sets.some(({ set }) => set === dataSetOf(task.spec.name, 0))) awaitFirstBackups(change, task);
+      taskRemove(change, { type: 'task.remove', by, at, taskId: task.id, data });
+    }
+    for (const one of trash?.sets ?? []) deleteSet(change, one);
+    const dataOwners = dataOwnersAfter(change, name, tasks);
+    if (data) for (const set of dataOwners.flatMap((owner) => dataSetsOf(state, owner))) deleteDataSet(change, set);
+    if (data && clusterSupports(state, IN_PLACE_VERSION))
+      for (const owner of dataOwners) discardVolumesOf(change, owner);
+    if (data || record === undefined || dataOwners.length === 0) stacks.delete(change, name);
+    else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });
+    const deleted = change.trash ? `, with ${data ? '' : 'some of '}its data, to the trash` : ', with its data';
+    addEvent(change, 'stack.removed', name, `stack ${name} removed${data || change.trash ? deleted : ''}`);
+    return OK;
+  },
+});
+
+const isOutdated = (state: ClusterState, { set, rest }: DeletedSet): boolean =>
+  rest !== undefined && (rest.parent !== newestBackup(state.dataSets.get(set))?.root || hasUnsavedWrites(state, set));
+
+function openEntry(change: Change, name: string, isWhole: boolean, tasks: readonly TaskRecord[]): void {
+  const { state } = change;
+  const [record, adoption] = [stacks.get(state, name), adoptions.get(state, name)];
+  // The removal ends an adoption that is under way, and Docker keeps the present data.
+  if (adoption?.phase === 'copying' || adoption?.phase === 'starting')
+    adoptions.put(change, name, { ...adoption, phase: 'failed', attempt: '' });
+  const entry = { kind: 'stack', name, ...(!isWhole && { isPartial: true as const }) } as const;
+  openTrash(change, entry, whyNotRunnable(state, name) === undefined ? tasks : []);
+  if (record !== undefined) change.trash?.keep(stacks.prefix, name, record);
+}
+
+function deleteSet(change: Change, { set: id, rest }: { set: DataSetId; rest?: DeletedSet['rest'] }): void {
+  const set = change.state.dataSets.get(id);
+  if (set !== undefined) deleteDataSet(change, set);
+  discardVolume(change, id);
+  if (set === undefined || rest === undefined) return;
+  // Above every earlier generation of this name, and below the first one of the next task.
+  const generation = { epoch: change.state.cluster?.epoch ?? 0, g: change.index };
+  const isOther = ({ root }: { readonly root: string }): boolean => root !== rest.root;
+  const backups = [...set.backups.filter(isOther), { ...rest, generation, chosen: true as const }];
+  putDataSet(change, { ...set, backups, branches: set.branches.filter(isOther) });
+}

@@ -1,0 +1,67 @@
+import { adoptionPhase } from '#core/state/adoptions.ts';
+import { trashContents } from '#core/state/trash.ts';
+import { ignoreNotFound } from '#model/errors.ts';
+import type { TaskRecord } from '#model/records.ts';
+import { type ApiContext, proposeCommand, untilApplied } from '#services/api/context.ts';
+import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
+import type { TrashRef } from '#services/api/schemas-trash.ts';
+import { stopInOrder } from '#services/api/stop-task.ts';
+import { seedPrefix } from '#features/data/project-volumes/document.ts';
+import { removeStack } from '../core/removal.ts';
+import { stopWaves } from '../core/start-plan.ts';
+import { stackTasks } from '../model.ts';
+import { joinerWarnings } from './joined-container.ts';
+import { expectOrders, orderStop } from './lifecycle.ts';
+import type { StackRemoval } from './lifecycle-schemas.ts';
+import type { Selection } from './named-data.ts';
+
+/** Chooses the data to delete once the tasks have stopped. `unsaved` are the tasks whose last writes may be in no backup. */
+export type SelectData = (unsaved: readonly string[]) => Promise<Selection | 'all'>;
+
+function lastEntryOf({ driver }: ApiContext, stack: string): TrashRef | undefined {
+  const last = trashContents(driver.peer.state()).findLast(({ kind, name }) => kind === 'stack' && name === stack);
+  return last && { id: last.id, name: stack };
+}
+
+/** Stops the services in order, so that their last writes are backed up, and removes them. Deleted data goes to the trash. */
+export async function takeDown(
+  api: ApiContext,
+  name: string,
+  data: boolean | SelectData,
+  timeout?: number,
+): Promise<StackRemoval> {
+  const tasks = stackTasks(api.driver.peer.state(), name);
+  if (timeout !== undefined) expectOrders(api, 'a timeout');
+  const warnings = joinerWarnings(api.driver.peer.state(), tasks);
+  // The holders of an adoption have a partial copy, which needs no backup.
+  const isCopy = adoptionPhase(api.driver.peer.state(), { stack: name }) === 'copying';
+  const unsaved: string[] = [];
+  async function stop(running: TaskRecord): Promise<void> {
+    // A one-off task, or the holder of its volumes, may have been removed meanwhile.
+    await orderStop(api, running, timeout).catch(ignoreNotFound);
+    const task = { ...running, desired: 'stopped' } as const;
+    const isForTrash = data !== false && !isCopy && hasTrash(api);
+    const problems = await (isForTrash ? stopForTrash(api, task) : stopInOrder(api, task, data === false && !isCopy));
+    if (problems.length > 0) unsaved.push(task.spec.name);
+    warnings.push(...problems);
+  }
+  for (const wave of stopWaves(tasks)) await Promise.all(wave.map(stop));
+
+  const chosen = typeof data === 'function' ? await data(unsaved) : data && 'all';
+  const some = typeof chosen === 'object' ? chosen : undefined;
+  const sets = [...(some?.deleted ?? [])];
+  warnings.push(...(some?.warnings ?? []));
+  if (sets.length > 0 && !hasTrash(api))
+    warnings.push('no data was deleted: deleting only a part of it needs this release on every machine');
+  const trash = chosen !== false && hasTrash(api) && { trash: { seedPrefix: seedPrefix(name), sets } };
+  const { index } = await proposeCommand(api, `stack ${name}`, removeStack, { name, data: chosen === 'all', ...trash });
+  await untilApplied(api, index);
+  // A client repeats the request if the first answer was lost.
+  const entry = trashRefAt(api, index) ?? (chosen === 'all' ? lastEntryOf(api, name) : undefined);
+  return {
+    tasks: tasks.map(({ spec }) => spec.name),
+    ...(warnings.length > 0 && { warnings }),
+    ...(entry && { trash: [entry] }),
+    ...(some && { kept: [...some.kept] }),
+  };
+}

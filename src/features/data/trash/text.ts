@@ -1,0 +1,29 @@
+import { formatBytes } from '#model/human-units.ts';
+import { shortList } from '#model/short-list.ts';
+import type { TrashRestore, TrashView } from './schemas.ts';
+
+// The wording that the command line and the page share.
+
+const count = (n: number, what: string): string => `${n} ${what}${n === 1 ? '' : 's'}`;
+
+export function describeContents({ sizeBytes, backups, replicatedVolumes, dataSets }: TrashView): string {
+  if (dataSets.length === 0) return 'its files, and no data';
+  if (backups > 0) return `${formatBytes(sizeBytes)} with ${count(backups, 'backup')}`;
+  return replicatedVolumes > 0 ? count(replicatedVolumes, 'replicated volume') : 'no backup yet';
+}
+
+/** What a restore does, in sentences. */
+export function describeRestore({ entry, replaces }: TrashRestore): string[] {
+  const { kind, name, tasks } = entry;
+  return [
+    tasks.length > 0
+      ? `These tasks start again: ${shortList(tasks, 10)}.`
+      : `The ${kind} ${name} did not run when it was deleted, so only its data comes back.`,
+    ...(replaces.length > 0
+      ? [`These go to the trash in its place, with their data: ${shortList(replaces, 10)}.`]
+      : []),
+  ];
+}
+
+export const LIVE_FOLDERS_HINT =
+  "Its live folders are not mounted yet. To mount them, run task-org up -d in the project's folder.";

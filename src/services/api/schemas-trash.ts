@@ -1,0 +1,11 @@
+import { type Static, Type } from 'typebox';
+import { ChangeView } from './schemas.ts';
+
+export const TrashRef = Type.Object(
+  { id: Type.String(), name: Type.String({ description: 'of the stack or the task' }) },
+  { description: 'the entry of the trash that has the deleted data' },
+);
+export type TrashRef = Static<typeof TrashRef>;
+
+export const RemovalView = Type.Object({ ...ChangeView.properties, trash: Type.Optional(TrashRef) });
+export type RemovalView = Static<typeof RemovalView>;
