@@ -40,12 +40,14 @@ export const LiveCheckSchema = Closed({
 export type LiveCheck = Static<typeof LiveCheckSchema>;
 
 export const HoldSchema = Closed({
-  cause: Type.Enum(['shrunk', 'mismatch']),
+  cause: Type.Enum(['shrunk', 'mismatch', 'rewritten']),
   reason: Str(1024),
   /** Of a mismatch: the first finding, and the number of all. Since version 10. */
   damage: Type.Optional(Closed({ first: Str(512), count: Whole() })),
   /** The live folder whose files were deleted after this backup. Since version 12. */
   liveFolder: Type.Optional(Str(1024)),
+  /** Of a rewrite: exports up to this time are from before it. Since version 14. */
+  goodAt: Type.Optional(Whole()),
 });
 export type Hold = Static<typeof HoldSchema>;
 

@@ -2,7 +2,16 @@ import type { Static } from 'typebox';
 import type { Hold, LiveCheck } from './backup-checks.ts';
 import { compareGeneration } from './generation.ts';
 import type { LogIndex, TaskId, WallMs } from './ids.ts';
-import type { BackupSchema, ChunkIdSchema, DataSetIdSchema, DrillSchema, VerifiedSchema } from './record-schemas.ts';
+import type {
+  BackupSchema,
+  ChunkIdSchema,
+  DataLossSchema,
+  DataSetIdSchema,
+  DrillSchema,
+  VerifiedSchema,
+} from './record-schemas.ts';
+import type { RetentionTiers } from './retention.ts';
+import type { Streamed, Watch } from './rewrites.ts';
 import type { TypeOf } from './schema-type.ts';
 
 // The cluster's records of a slot's data: an ordered list of backups, and the branches that diverged from them. The
@@ -26,6 +35,8 @@ export interface DataSize {
   readonly files: number;
   readonly sizeBytes: number;
 }
+
+export type DataLoss = TypeOf<typeof DataLossSchema>;
 
 /** A backup as its source proposes it, without the marks that the cluster adds later. */
 export type TakenBackup = TypeOf<typeof BackupSchema>;
@@ -73,6 +84,12 @@ export interface DataSetRecord {
   readonly compared?: LiveCheck;
   /** The smallest size that recent sudden drops reached, and the time of the last drop. */
   readonly lowMark?: DataSize & { readonly at: WallMs };
+  readonly watch?: Watch;
+  /** With `history: offsite`: the last snapshot, unless the data was restored since, and the one from before a mass rewrite. */
+  readonly streamed?: Streamed;
+  readonly heldOffsite?: Hold & { readonly root: ChunkId };
+  /** The times of the backups that thinning removed and that these tiers would still keep. */
+  readonly thinned?: { readonly tiers: RetentionTiers; readonly times: readonly WallMs[] };
   /** Volumes of the task's image came from Docker, so a stack backs them up by default. */
   readonly hasImportedImageVolumes?: true;
   /** When Docker's volumes were last imported. 0 if a stack's task started empty, and absent if its origin is not known. */

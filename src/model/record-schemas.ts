@@ -42,6 +42,17 @@ export const DataSetIdSchema = Id<Brand<string, 'DataSetId'>>('^[a-zA-Z0-9][a-zA
 export const ChunkIdSchema = Id<Brand<string, 'ChunkId'>>('^[A-Za-z0-9]{1,128}$');
 export const Holders = Type.Array(NodeIdSchema, { minItems: 1, maxItems: LIMITS.holdersPerBackup });
 
+const DataSizeSchema = Closed({ files: Whole(), sizeBytes: Whole() });
+
+export const DataLossSchema = Closed({
+  /** Files that had been unchanged for long, and whose content was overwritten or removed. */
+  lost: DataSizeSchema,
+  /** Those of them that were overwritten, or replaced under another name. */
+  rewritten: DataSizeSchema,
+  /** Other files whose content was overwritten or removed. */
+  youngFiles: Whole(),
+});
+
 export const BackupSchema = Closed({
   /** The root of the snapshot's tree. All other chunks are reachable from it. */
   root: ChunkIdSchema,
@@ -66,7 +77,9 @@ export const BackupSchema = Closed({
   /** The number of sockets, devices, mount points and subvolumes that were skipped. Absent if they were not counted. */
   leftOut: Type.Optional(Whole()),
   /** The part of `files` and `sizeBytes` that is process memory. */
-  memory: Type.Optional(Closed({ files: Whole(), sizeBytes: Whole() })),
+  memory: Type.Optional(DataSizeSchema),
+  /** What it lost of its parent's files. Absent if nothing, or if that was not measured. Since version 14. */
+  loss: Type.Optional(DataLossSchema),
 });
 
 export const VerifiedSchema = Closed({

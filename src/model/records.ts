@@ -1,4 +1,6 @@
 import { Type } from 'typebox';
+import { RetentionTiers } from './retention.ts';
+import { StreamedSchema, WatchSchema } from './rewrites.ts';
 import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
 import { EndCause, IdleCause, MoveCause } from './cause.ts';
 import type { IncidentKind } from './incidents.ts';
@@ -344,6 +346,10 @@ export const RECORD_SCHEMAS = {
     drilled: Type.Optional(DrillSchema),
     compared: Type.Optional(LiveCheckSchema),
     lowMark: Type.Optional(Type.Object({ files: Whole(), sizeBytes: Whole(), at: WallSchema })),
+    watch: Type.Optional(WatchSchema),
+    streamed: Type.Optional(StreamedSchema),
+    heldOffsite: Type.Optional(Type.Object({ ...HoldSchema.properties, root: BackupSchema.properties.root })),
+    thinned: Type.Optional(Type.Object({ tiers: RetentionTiers, times: Type.Array(WallSchema) })),
     importedAt: Type.Optional(WallSchema),
     hasImportedImageVolumes: Type.Optional(Type.Literal(true)),
   }),

@@ -1,6 +1,6 @@
 import type { CheckPart } from '#model/background-checks.ts';
 import type { LiveFindings } from '#model/backup-checks.ts';
-import type { ChunkId, DataPart, DataSize } from '#model/backups.ts';
+import type { ChunkId, DataLoss, DataPart, DataSize } from '#model/backups.ts';
 import type { StoredBytes } from './chunk-store.ts';
 
 /**
@@ -33,6 +33,8 @@ export interface DataTrees {
   update(request: UpdateRequest, signal: AbortSignal): Promise<UpdateResult>;
   /** What an update of all parts costs. Reads only index chunks, and of the leaves only those of the entries that differ. */
   measureUpdate(from: ChunkId | undefined, root: ChunkId, signal: AbortSignal): Promise<UpdateSize>;
+  /** How much content of one snapshot the next has lost. Reads as little as `measureUpdate`. */
+  measureLoss(request: LossRequest, signal: AbortSignal): Promise<DataLoss>;
   /** The content chunks that an update needs, also those of moved files, which a resumed one writes. An id may occur twice. */
   updateChunks(from: ChunkId, root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
@@ -107,6 +109,17 @@ export interface UpdateRequest extends Pick<RestoreOptions, 'set' | 'background'
   readonly isResumed?: boolean | undefined;
   /** Called about once a second, and at the end. The total is 0 until the update is planned. */
   readonly onProgress?: ((writtenBytes: number, totalBytes: number) => void) | undefined;
+}
+
+export interface LossRequest {
+  readonly from: ChunkId;
+  readonly root: ChunkId;
+  /** Files that were modified since this time (ms since 1970) are young. */
+  readonly settledBefore: number;
+  /** So are those that have other content in this earlier snapshot. */
+  readonly reference?: ChunkId;
+  /** `root` may have been captured without the scan cache of `from`. */
+  readonly isReread: boolean;
 }
 
 export interface UpdateSize {

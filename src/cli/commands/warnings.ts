@@ -1,7 +1,8 @@
 import { describeFault } from '#model/machine-faults.ts';
 import type { OffsiteProblemView } from '#model/offsite-views.ts';
+import { describeHold } from '#services/api/hold-text.ts';
 import type { FaultView, TaskView } from '#services/api/schemas.ts';
-import { note, printWarnings, shortId } from '#terminal/output.ts';
+import { note, printWarnings } from '#terminal/output.ts';
 
 // The warnings below lists of tasks and machines.
 
@@ -37,10 +38,7 @@ export function warnOfBackups(tasks: readonly TaskView[]): void {
     ...(data?.comparedError
       ? [`the backup of ${name} differs from its volume: ${data.comparedError}; see task-org backup verify ${name}`]
       : []),
-    ...(data?.held ?? []).map(
-      ({ backup, reason }) =>
-        `backup ${shortId(backup)} of ${name} is held: ${reason}; go back with task-org restore ${name} --backup ${shortId(backup)}, or run task-org backup release ${name}`,
-    ),
+    ...(data?.held ?? []).map((held) => describeHold(name, held)),
   ]);
   warnOfFirst(warnings, (count) => `${count} more; see task-org backup ls`);
 }

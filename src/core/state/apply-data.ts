@@ -20,9 +20,10 @@ import { type NodeId, wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { RETENTION_VERSION } from '#model/retention.ts';
+import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
-import { shrinkage, withHold, withoutHold } from './backup-holds.ts';
-import { type Retention, retained } from './backup-retention.ts';
+import { afterRestore, holdIfRewritten, shrinkage, withHold, withoutHold } from './backup-holds.ts';
+import { type Retention, withRetention } from './backup-retention.ts';
 import { addEvent, deleteDataSet, putDataSet } from './change.ts';
 import { seedsOfFeatures } from './descriptors.ts';
 import { epochIdOf } from './epoch-id.ts';
@@ -214,14 +215,16 @@ function addNewest(
     others = aside;
   } else if (former !== undefined && !backup.chosen && clusterSupports(change.state, BACKUP_CHECKS_VERSION))
     others = holdIfShrunk(change, others, former, backup);
+  if (backup.chosen) others = afterRestore(others);
+  else if (former?.root === backup.parent && clusterSupports(change.state, REWRITES_VERSION)) {
+    const everyMs = ownerOf(change.state, known.id)?.task.spec.backup?.everyMs ?? 0;
+    others = holdIfRewritten(change, others, { former, next: backup, everyMs });
+  }
   const { pinned, held } = find(known, backup.root) ?? {};
-  // A `shrunk` hold is dropped: the data has returned to the held state, so it is no longer smaller.
+  // A `shrunk` or `rewritten` hold is dropped: the data has returned to the held state.
   const kept = { ...(pinned && { pinned }), ...(held?.cause === 'mismatch' && { held }) };
-  const all = [...others.backups, { ...backup, ...kept }];
-  putDataSet(change, {
-    ...others,
-    backups: keep === undefined ? all : retained(all, keep, backupsBeingRestored(change.state)),
-  });
+  const all = { ...others, backups: [...others.backups, { ...backup, ...kept }] };
+  putDataSet(change, keep === undefined ? all : withRetention(all, keep, backupsBeingRestored(change.state)));
   return OK;
 }
 
@@ -350,7 +353,7 @@ export function continueFrom(change: Change, set: DataSetId, root: string, reaso
     others = aside;
   }
   // An operator who restores did not expect the data to shrink.
-  const { lowMark: _lowMark, ...restored } = others;
+  const { lowMark: _lowMark, ...restored } = afterRestore(others);
   putDataSet(change, { ...restored, backups: [...others.backups, { ...backup, ...place }] });
   addEvent(change, 'backup.chosen', set, `${set} continues from backup ${root}`);
   return OK;

@@ -1,7 +1,9 @@
 import { type BackupRecord, backupOf } from '#model/backups.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { LIMITS } from '#model/limits.ts';
-import { thinnable } from './backup-retention.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { REWRITES_VERSION } from '#model/rewrites.ts';
+import { thinnable, thinnedTimes } from './backup-retention.ts';
 import { ownerOf } from './apply-data.ts';
 import { addEvent, putDataSet } from './change.ts';
 import type { Change, CommandOf } from './types.ts';
@@ -25,9 +27,13 @@ export function backupPin(change: Change, { set, root }: CommandOf<'backup.pin'>
 export function backupThin(change: Change, { set, roots, by }: CommandOf<'backup.thin'>): ApplyResult {
   const known = change.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
-  const removed = thinnable(known, ownerOf(change.state, set)?.task.spec.backup).filter((b) => roots.includes(b.root));
+  const policy = ownerOf(change.state, set)?.task.spec.backup;
+  const removed = thinnable(known, policy, change.at).filter((b) => roots.includes(b.root));
   if (removed.length === 0) return OK;
-  putDataSet(change, { ...known, backups: known.backups.filter((b) => !removed.includes(b)) });
+  const times = [...thinnedTimes(known, policy), ...removed.map(({ at }) => at)];
+  const tiers = clusterSupports(change.state, REWRITES_VERSION) ? policy?.tiers : undefined;
+  const backups = known.backups.filter((b) => !removed.includes(b));
+  putDataSet(change, { ...known, backups, ...(tiers && { thinned: { tiers, times } }) });
   const cause = `${peerName(change.state, by)} is short of space for backups (data.quota, data.keepFree)`;
   const count = `${removed.length} of ${known.backups.length}`;
   addEvent(change, 'backup.thinned', set, `${set}: ${count} backups removed: ${cause}`);

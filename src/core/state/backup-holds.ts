@@ -1,5 +1,9 @@
 import { type Hold, MAX_HELD } from '#model/backup-checks.ts';
 import type { BackupRecord, DataSetRecord, DataSize } from '#model/backups.ts';
+import type { Episode, Watch } from '#model/rewrites.ts';
+import { newWatch, type Step, watched, watchOf } from './backup-rewrites.ts';
+import { addEvent } from './change.ts';
+import type { Change } from './types.ts';
 
 // A held backup is exempt from retention and thinning until an operator releases it. Every peer evaluates these functions while it
 // applies the log, so a change of their results needs a new records version.
@@ -47,13 +51,61 @@ export function shrinkage(
   };
 }
 
-/** Holds a backup, unless MAX_HELD are held already: an earlier hold is never given up for a later one. */
+/** Holds a backup, unless MAX_HELD are held already: an earlier hold is never given up for a later one. Rewrites count apart. */
 export function withHold(set: DataSetRecord, root: BackupRecord['root'], held: Hold): DataSetRecord {
-  if (set.backups.filter((backup) => backup.held).length >= MAX_HELD) return set;
+  if (set.backups.filter((backup) => backup.held && backup.held.cause !== 'rewritten').length >= MAX_HELD) return set;
   return { ...set, backups: set.backups.map((b) => (b.root === root && !b.held ? { ...b, held } : b)) };
 }
 
 export function withoutHold<T extends BackupRecord>(backup: T): T {
   const { held: _held, ...rest } = backup;
   return rest as T;
+}
+
+/** The set's watch, without what refers to backups that were removed. */
+export const watchFor = ({ watch, backups }: DataSetRecord): Watch =>
+  watchOf(watch ?? newWatch(backups[0]?.at ?? 0), (root) => backups.some((backup) => backup.root === root));
+
+/** Ends the episodes, because the owner has replaced the data. Returns `set` if it has no watch. */
+export function afterRestore(set: DataSetRecord): DataSetRecord {
+  if (set.watch === undefined) return set;
+  const { streamed: _streamed, ...rest } = set;
+  return { ...rest, watch: { ...watchOf(set.watch, () => false), floors: set.watch.floors } };
+}
+
+/** Ends all holds, and with them the episodes and floors, because the owner has accepted the data. */
+export function afterRelease({ heldOffsite: _heldOffsite, watch, ...set }: DataSetRecord): DataSetRecord {
+  const backups = set.backups.map(withoutHold);
+  return { ...set, backups, ...(watch && { watch: watchOf(watch, () => false) }) };
+}
+
+/** The times up to which exports are from before a rewrite, also one that is not certain yet. */
+export const goodTimesOf = ({ backups, heldOffsite, watch }: DataSetRecord): number[] =>
+  [...backups.map(({ held }) => held), heldOffsite, watch?.rewrite].flatMap((one) => one?.goodAt ?? []);
+
+export const rewriteHold = ({ lostFiles, files, goodAt }: Episode): Hold => ({
+  cause: 'rewritten',
+  reason: `at least ${Math.min(lostFiles, files)} of its ${files} files were overwritten or replaced after they had long been unchanged`,
+  goodAt,
+});
+
+/** Advances the set's watch by one backup, and holds the backup from before a mass rewrite. */
+export function holdIfRewritten(change: Change, set: DataSetRecord, step: Step): DataSetRecord {
+  const holdOf = (root: string): Hold | undefined => set.backups.find((one) => one.root === root)?.held;
+  const { watch, alarm } = watched(watchFor(set), step, (root) => holdOf(root)?.goodAt !== undefined);
+  if (alarm === undefined) return { ...set, watch };
+  const { root, goodAt } = alarm;
+  const before = holdOf(root);
+  const marked = (held: Hold): DataSetRecord => ({
+    ...set,
+    watch,
+    backups: set.backups.map((one) => (one.root === root ? { ...one, held } : one)),
+  });
+  // A drop in size has been reported already.
+  if (before?.cause === 'shrunk') return marked({ ...before, goodAt });
+  const hold = rewriteHold(alarm);
+  const isFull = set.backups.filter(({ held }) => held?.cause === 'rewritten').length >= MAX_HELD;
+  const outcome = isFull ? `is not held, because ${MAX_HELD} are already` : 'is held';
+  addEvent(change, 'backup.rewritten', set.id, `${set.id}: backup ${root} ${outcome}: ${hold.reason}`);
+  return isFull ? { ...set, watch } : marked(hold);
 }

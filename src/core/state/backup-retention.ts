@@ -1,6 +1,8 @@
 import type { BackupRecord, ChunkId, DataSetRecord } from '#model/backups.ts';
+import type { WallMs } from '#model/ids.ts';
 import { TIER_NAMES, type TierName } from '#model/retention.ts';
 import type { BackupPolicy } from '#model/task-spec.ts';
+import { sparedBackups } from './backup-rewrites.ts';
 
 // Which backups are kept. Every peer evaluates `retained` while it applies the log, so it reads no clock and no time zone, and a
 // change of its result needs a new records version.
@@ -48,13 +50,41 @@ export function tier<T extends { readonly at: number }>(
   return [...lastOf.values(), ...(lastOf.size < count ? backups.slice(0, 1) : [])];
 }
 
-/** Backups that may be removed to free space: those that only a tier keeps. Oldest first. */
-export function thinnable(set: DataSetRecord, policy: Retention | undefined): BackupRecord[] {
+/**
+ * Applies the policy. The start of a possible rewrite stays in any case. So do the floors of a tiered history, because thinning may
+ * remove the backups that the tiers keep in their place.
+ */
+export function withRetention(set: DataSetRecord, policy: Retention, needed: readonly ChunkId[]): DataSetRecord {
+  const { thinned: _thinned, ...rest } = set;
+  const spared = policy.tiers === undefined ? [set.watch?.rewrite ?? []].flat() : sparedBackups(set.watch);
+  const backups = retained(set.backups, policy, [...needed, ...spared.map(({ root }) => root)]);
+  // A stopping task's last backup comes without its tiers, and must not clear the record of thinning.
+  if (policy.tiers === undefined) return { ...set, backups };
+  const times = thinnedTimes(set, policy);
+  return { ...rest, backups, ...(times.length > 0 && { thinned: { tiers: policy.tiers, times } }) };
+}
+
+/** The times of the backups that the policy would keep if thinning had not removed them. None once its tiers have changed. */
+export function thinnedTimes({ thinned, backups }: DataSetRecord, policy: Retention | undefined): WallMs[] {
+  const tiers = policy?.tiers;
+  if (!thinned || !tiers || TIER_NAMES.some((name) => tiers[name] !== thinned.tiers[name])) return [];
+  const removed = thinned.times.map((at) => ({ at }));
+  const all = [...removed, ...backups.filter(({ pinned }) => !pinned)].sort((a, b) => a.at - b.at);
+  const kept = new Set(TIER_NAMES.flatMap((name) => tier(all, periodOf(name), tiers[name])));
+  return removed.filter((one) => kept.has(one)).map(({ at }) => at);
+}
+
+/**
+ * Backups that may be removed to free space: those that only a tier keeps, and that are not from before a large loss of old data.
+ * Oldest first.
+ */
+export function thinnable(set: DataSetRecord, policy: Retention | undefined, now: number): BackupRecord[] {
   if (policy?.tiers === undefined) return [];
+  const spared = sparedBackups(set.watch).filter(({ until }) => until > now);
   return set.backups
     .filter((backup) => !backup.pinned)
     .slice(0, -policy.keep)
-    .filter((backup) => !backup.held);
+    .filter((backup) => !backup.held && !spared.some(({ root }) => root === backup.root));
 }
 
 /** Every second candidate, so that the history gets coarser before it gets shorter. The oldest is removed last. */

@@ -6,7 +6,10 @@ export const Nullable = <T extends Parameters<typeof Type.Union>[0][number]>(t: 
 
 const HeldView = Type.Object({
   backup: Type.String(),
-  cause: Type.String({ description: 'shrunk | mismatch' }),
+  cause: Type.String({ description: 'shrunk | mismatch | rewritten' }),
+  offsiteAt: Type.Optional(
+    Type.Number({ description: 'epoch ms: it is only in the last off-site snapshot up to then' }),
+  ),
   liveFolder: Type.Optional(Type.String({ description: 'whose files were deleted after this backup' })),
   reason: Type.String(),
 });
@@ -69,6 +72,17 @@ export const TaskDataView = Type.Object({
   held: Type.Optional(
     Type.Array(HeldView, { description: 'backups kept until released, because later ones may be bad' }),
   ),
+  spared: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'backups from before a loss of old data, which thinning does not remove',
+    }),
+  ),
+  thinned: Type.Optional(
+    Type.Object(
+      { backups: Type.Number(), oldestAt: Type.Number({ description: 'epoch ms' }) },
+      { description: 'backups that the policy would keep, but that were removed for lack of space' },
+    ),
+  ),
   drilledAt: Nullable(Type.Number({ description: 'epoch ms of the last drill' })),
   drilledError: Type.String({ description: 'empty: it passed' }),
   recoveryMs: Nullable(
@@ -129,6 +143,9 @@ export const BackupView = Type.Object({
     Type.Number({ description: 'sockets, devices, mount points and subvolumes; absent: not counted' }),
   ),
   held: Type.Optional(Type.String({ description: 'why it is kept until it is released' })),
+  spared: Type.Optional(
+    Type.Boolean({ description: 'from before a loss of old data, so thinning does not remove it' }),
+  ),
   generation: Type.String(),
   reason: Type.String({ description: 'why it is a branch' }),
 });

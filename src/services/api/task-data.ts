@@ -14,6 +14,7 @@ import type { NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { LastBackup } from '#ports/task-backups.ts';
+import { viewHolds, viewThinning } from './backup-marks.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
 
@@ -97,11 +98,7 @@ export function viewSlotData(
     ...historyOf(task),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
-    ...checksOf(
-      known?.compared?.at ?? null,
-      checkFailure(known?.compared),
-      (known?.backups ?? []).flatMap(({ root, held }) => (held ? [{ backup: root, ...held }] : [])),
-    ),
+    ...checksOf(known?.compared?.at ?? null, checkFailure(known?.compared), viewHolds(known)),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
     recoveryMs: recoveryMsOf(peer, set, known, task, look),
@@ -152,6 +149,10 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
       worst((v) => v.comparedAt ?? null, Math.min),
       views.find((v) => v.comparedError)?.comparedError ?? '',
       views.flatMap((v) => v.held ?? []),
+    ),
+    ...viewThinning(
+      task.slots.map(({ slot }) => peer.state().dataSets.get(dataSetOf(task.spec.name, slot))),
+      task,
     ),
     drilledAt: worst((v) => v.drilledAt, Math.min),
     drilledError: views.map((v) => v.drilledError).find((e) => e !== '') ?? '',

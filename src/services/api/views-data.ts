@@ -17,6 +17,7 @@ import {
   newestBackup,
   partsOfDataSet,
 } from '#model/backups.ts';
+import { isSpared } from './backup-marks.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { volumesOf } from '#model/image-volumes.ts';
@@ -142,6 +143,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       newBytes: b.newBytes,
       ...(b.leftOut !== undefined && { leftOut: b.leftOut }),
       ...(b.held && { held: b.held.reason }),
+      ...(isSpared(set, b.root) && { spared: true }),
       generation: named(peer, formatGeneration(b.generation)),
       reason: 'reason' in b ? named(peer, b.reason) : '',
     };

@@ -84,6 +84,12 @@ export function refetchingTrees(deps: Deps): DataTrees {
     read: (root, path, signal) => resuming([root], signal, () => trees.read(root, path, signal)),
     walk: (root, path, signal) => resuming([root], signal, () => trees.walk(root, path, signal)),
     changes: (older, newer, signal) => resuming([older, newer], signal, () => trees.changes(older, newer, signal)),
+    measureLoss: (request, signal) => {
+      const roots = [request.from, request.reference ?? [], request.root].flat();
+      return retry(() => trees.measureLoss(request, signal), {
+        beforeRetry: (error, tries) => refetch(indexOnly, roots, error, tries, signal),
+      });
+    },
     difference: (root, parts, signal) => retrying(root, signal, () => trees.difference(root, parts, signal)),
     readAll: (root, signal) => retrying(root, signal, () => trees.readAll(root, signal)),
     compareLive: (request, signal) =>

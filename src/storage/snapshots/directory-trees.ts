@@ -223,6 +223,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       flagged(signal, (flag) =>
         standbys.run(signal, (thread) => thread.call('measureUpdate', { from, root, flag }, NEVER)),
       ),
+    measureLoss: (request, signal) =>
+      flagged(signal, (flag) => standbys.run(signal, (thread) => thread.call('measureLoss', { request, flag }, NEVER))),
     markUnchanged: (set, root, parts, signal, sinceMs) =>
       reader.call('markUnchanged', { root, parts, sinceMs, cachePath: cachePathOf(set) }, signal),
     updateChunks: (from, root, signal) => reader.stream('updateChunks', { from, root }, signal),

@@ -1,10 +1,11 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { LiveFindings } from '#model/backup-checks.ts';
-import type { ChunkId } from '#model/backups.ts';
+import type { ChunkId, DataLoss } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type {
   LiveRequest,
+  LossRequest,
   TreeChange,
   TreeEntry,
   TreeFile,
@@ -19,6 +20,7 @@ import type { CaptureJob } from './capture-run.ts';
 import { captureTrees, type Stage } from './capture.ts';
 import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
+import { measureLoss } from './data-loss.ts';
 import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
@@ -141,6 +143,10 @@ export class TreeWorkerMethods {
     readonly flag: Flag;
   }): UpdateSize {
     return measureUpdate(this.#chunks, from, root, guardOf(flag));
+  }
+
+  measureLoss({ request, flag }: { readonly request: LossRequest; readonly flag: Flag }): DataLoss {
+    return measureLoss(this.#chunks, { ...request, hasOlderKeys: this.#dataKeys.length > 1 }, guardOf(flag));
   }
 
   updateChunks({ from, root }: Between): Generator<readonly ChunkId[], void, undefined> {

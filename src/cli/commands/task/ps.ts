@@ -27,6 +27,7 @@ const ports = (t: TaskView): string =>
 function verifiedOf({ data }: TaskView): string {
   if (data?.verifiedError || data?.comparedError) return 'FAILED';
   if (data?.held?.some(({ cause }) => cause === 'shrunk')) return 'SHRUNK';
+  if (data?.held?.some(({ cause }) => cause === 'rewritten')) return 'REWRITTEN';
   if (data?.held !== undefined) return 'HELD';
   if (data === null || data.verifiedAt === null) return '';
   return data.comparedAt === undefined ? `${age(data.verifiedAt)} (restore only)` : age(data.verifiedAt);

@@ -1,4 +1,4 @@
-import { withHold, withoutHold } from '#core/state/backup-holds.ts';
+import { afterRelease, withHold, withoutHold } from '#core/state/backup-holds.ts';
 import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
@@ -61,8 +61,8 @@ export const releaseHolds = defineCommand({
   apply: (change, { set }) => {
     const known = change.state.dataSets.get(set);
     if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
-    if (!known.backups.some(({ held }) => held)) return OK;
-    putDataSet(change, { ...known, backups: known.backups.map(withoutHold) });
+    if (!known.backups.some(({ held }) => held) && known.heldOffsite === undefined) return OK;
+    putDataSet(change, afterRelease(known));
     addEvent(change, 'backup.released', set, `held backups of ${set} released`);
     return OK;
   },

@@ -14,6 +14,7 @@ import { holdBackup, recordLiveCheck, releaseHolds, unbranchBackup } from './cor
 import { extendHandOver } from './core-hand-over.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
+import { recordStreamed } from './core-streamed.ts';
 import { recordRestore } from '#core/backup/record-restore.ts';
 import { recordSaved } from '#core/backup/record-saved.ts';
 
@@ -97,6 +98,7 @@ export const backupCore: FeatureCore = {
   commands: [
     recordLiveCheck,
     holdBackup,
+    recordStreamed,
     releaseHolds,
     unbranchBackup,
     recordRestore,

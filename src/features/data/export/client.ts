@@ -1,4 +1,5 @@
 export { describeDamage, type Listed } from './cli/verify.ts';
+export { heldSnapshots } from './held-snapshots.ts';
 export type { ExportedData, Manifest } from './manifest.ts';
 export {
   formatRecoveryKey,

@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import type { ApiClient } from '#client/api-client.ts';
 import { type BackupsSummary, summarize } from '#model/history-loss.ts';
+import { heldSnapshots } from './held-snapshots.ts';
 import { lockExport } from './export-lock.ts';
 import { directoryError, directoryStore } from './repository/directory-store.ts';
 import { clusterOf } from './repository/manifests.ts';
@@ -49,8 +50,13 @@ export async function exportToDirectory(client: ApiClient, options: DirectoryOpt
       await options.onKey(key, initialise !== undefined);
       await initialise?.();
       const exported = await writeExport(client, repository, { ...options, key });
-      if (!exported.isUnfinished)
-        await repository.prune({ clusterId: view.clusterId, key, keep: (snapshots) => snapshots.slice(0, keep) });
+      if (exported.isUnfinished) return exported;
+      const { goodAt } = await client.get<ExportView>(exportPath(options));
+      await repository.prune({
+        clusterId: view.clusterId,
+        key,
+        keep: (snapshots) => [...snapshots.slice(0, keep), ...heldSnapshots(snapshots, goodAt)],
+      });
       return exported;
     } finally {
       await release();

@@ -3,6 +3,7 @@ import { dataLocation } from '#core/state/data-location.ts';
 import { imagesIn } from '#core/state/image-references.ts';
 import { hasUnsavedWrites, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { taskNamed } from '#core/state/task-named.ts';
+import { goodTimesOf } from '#core/state/backup-holds.ts';
 import { withoutHold } from '#core/state/volume-holds.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
@@ -92,6 +93,9 @@ export const ExportView = Type.Object({
       description: 'the inputs of schedules',
     }),
   ),
+  goodAt: Type.Optional(
+    Type.Array(Type.Number(), { description: 'epoch ms: the newest export up to each is from before a mass rewrite' }),
+  ),
   removed: Type.Array(Type.String({ description: 'data sets that removed tasks have left' })),
 });
 export type ExportView = Static<typeof ExportView>;
@@ -132,6 +136,7 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
   const keptData = viewKeptData(ctx, [...chosen.map(({ spec }) => spec.name), ...owners.flatMap(([, names]) => names)]);
   const kept = new Set(keptData.map(({ name }) => name));
   const { domain } = configOf(state);
+  const goodAt = [...state.dataSets.values()].flatMap(goodTimesOf);
   return {
     clusterId: ctx.clusterId,
     at: ctx.clock.wall(),
@@ -145,6 +150,7 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
     settings: [...state.settings].filter(([key]) => key.startsWith('user.')).map(([key, value]) => ({ key, value })),
     records: records.map(({ key, value }) => ({ key, value: Buffer.from(encodeCbor(value)).toString('base64url') })),
     tasks: chosen.map((one) => viewTask(ctx, one)),
+    ...(goodAt.length > 0 && { goodAt }),
     ...(seeds.length > 0 && { seeds }),
     ...(jobInputs.length > 0 && { jobInputs }),
     ...(keptData.length > 0 && { keptData }),

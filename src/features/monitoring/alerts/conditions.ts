@@ -1,5 +1,5 @@
 import { checkFailure } from '#model/backup-checks.ts';
-import { type DataSetRecord, dataSetOf, overdueAfterMs } from '#model/backups.ts';
+import { type DataSetRecord, dataSetOf, overdueAfterMs, partsOfDataSet } from '#model/backups.ts';
 import { listOnlyCopies } from '#model/history-loss.ts';
 import type { OffsiteProblemView } from '#model/offsite-views.ts';
 import type { CertificateProblem } from '#model/task-domains.ts';
@@ -7,6 +7,8 @@ import type { ClusterState } from '#core/state/types.ts';
 import type { Shortfall } from '#features/cluster/capacity/model.ts';
 import { newerImages } from '#features/applications/images/core.ts';
 import { describeDifference } from '#features/data/replication/text.ts';
+import { viewHolds } from '#services/api/backup-marks.ts';
+import { describeHold } from '#services/api/hold-text.ts';
 import { describeProgress } from '#services/api/copies-text.ts';
 import type { NodeView, TaskView } from '#services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
@@ -89,12 +91,15 @@ export function replicationAlerts({ name, group, desired, slots }: TaskView): Al
 }
 
 /** One alert per held backup, until it is released, and one while the last verification has failed. */
-export function backupAlerts({ id, backups, compared, verified }: DataSetRecord): Alert[] {
+export function backupAlerts(set: DataSetRecord): Alert[] {
+  const { id, backups, compared, verified } = set;
   const alerts = backups.flatMap(({ root, held }) =>
     held?.cause === 'shrunk'
       ? [alert('backup.shrunk', id, `backup ${root} of ${id} is held: ${held.reason}`, `${id}/${root}`)]
       : [],
   );
+  for (const held of viewHolds(set).filter(({ cause }) => cause === 'rewritten'))
+    alerts.push(alert('backup.rewritten', id, describeHold(partsOfDataSet(id).taskName, held), `${id}/${held.backup}`));
   const mismatch = backups.find(({ held }) => held?.cause === 'mismatch')?.held?.reason;
   const failure = verified?.error || checkFailure(compared) || mismatch;
   if (failure) alerts.push(alert('backup.mismatch', id, `a backup of ${id} failed verification: ${failure}`));

@@ -25,4 +25,5 @@ export const ALERT_TYPES = [
   'tie-breaker.failing',
   'git.held',
   'git.failing',
+  'backup.rewritten',
 ] as const;

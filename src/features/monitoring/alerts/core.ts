@@ -10,6 +10,7 @@ import { NEEDS_VERSION } from '#model/needs.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { Name } from '#features/cluster/api-access/model.ts';
 import { DOMAINS_VERSION } from '#features/network/https-domains/model.ts';
+import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { ALERT_TYPES, Alert, FIRST_ALERT_TYPES, WEBHOOK_LIMITS, Webhook } from './model.ts';
 
 export const webhooks = defineRecord({ prefix: 'webhook', schema: Webhook, since: 8 });
@@ -51,7 +52,8 @@ export const removeWebhook = defineCommand({
 
 /** Of the cluster's records version, so that peers of different releases keep the same alerts. */
 function countTypes(state: ClusterState): number {
-  if (clusterSupports(state, 13)) return ALERT_TYPES.length;
+  if (clusterSupports(state, REWRITES_VERSION)) return ALERT_TYPES.length;
+  if (clusterSupports(state, 13)) return ALERT_TYPES.indexOf('backup.rewritten');
   if (clusterSupports(state, NEEDS_VERSION)) return ALERT_TYPES.indexOf('git.held');
   if (clusterSupports(state, 11)) return ALERT_TYPES.indexOf('capacity.short');
   if (clusterSupports(state, DOMAINS_VERSION)) return ALERT_TYPES.indexOf('reboot.stopped');

@@ -5,6 +5,7 @@ import {
   worstReplication,
 } from '#features/data/replication/text.ts';
 import { describeBackupProgress, describeCopies } from '#services/api/copies-text.ts';
+import { restoreOfHeld } from '#services/api/hold-text.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { describeBackups } from '#model/history-loss.ts';
@@ -66,6 +67,12 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const next = `restore ${name} --backup ${shortId(deleted.backup)}; if you meant that: task-org backup release ${name}`;
     return risk('FILES DELETED', deleted.reason, next);
   }
+  const rewritten = data?.held?.findLast(({ cause }) => cause === 'rewritten');
+  if (rewritten !== undefined) {
+    const failing = data?.error ? `; new backups fail: ${data.error}` : '';
+    const next = `${restoreOfHeld(name, rewritten)}; if you meant that: task-org backup release ${name}`;
+    return risk('FILES REWRITTEN', `a backup is held: ${rewritten.reason}${failing}`, next);
+  }
   const worst = worstReplication(task);
   if (worst !== undefined) {
     const [problem] = task.slots.flatMap(({ replication }) => (replication ? replicationProblems(replication) : []));
@@ -110,7 +117,12 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   const failedCheck = data.verifiedError || data.comparedError;
   const copies = describeCopies(data.copies, data.copiesWanted, '/');
   if (failedCheck) return risk('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
-  if (data.error && !data.progress) return ofBackup('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`);
+  if (data.error && !data.progress) {
+    const spared = data.spared
+      ? `; thinning spares ${data.spared.map(shortId).join(', ')}, from before a loss of old data`
+      : '';
+    return ofBackup('BACKUP ERROR', `backup: ${data.error}${spared}`, `why ${name}`);
+  }
   const { progress } = data;
   const done = progress && describeBackupProgress(progress);
   const percent = progress && Math.min(99, Math.floor((100 * progress.doneBytes) / Math.max(1, progress.totalBytes)));
@@ -144,5 +156,14 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
       `volume branches ${name}`,
       true,
     );
+  if (data.thinned) {
+    const problem = `its history lacks ${data.thinned.backups} of the backups that its policy keeps, because space ran short`;
+    return risk(
+      'HISTORY THINNED',
+      problem,
+      `df; free some space, or keep less: task-org backup policy ${name} --keep`,
+      true,
+    );
+  }
   return undefined;
 }

@@ -101,7 +101,7 @@ it('the only good copy of a damaged live file outlasts retention, until it is re
   expect((await bed.check()).different).toBe(1);
   await bed.rotate();
   expect(await Promise.all(bed.set().backups.map(({ root }) => bed.fileIn(root)))).toEqual(['good', 'evil', 'evil']);
-  expect(thinnable(bed.set(), { keep: 1, tiers: { minutely: 1, hourly: 0, daily: 0, weekly: 0 } })).toEqual([
+  expect(thinnable(bed.set(), { keep: 1, tiers: { minutely: 1, hourly: 0, daily: 0, weekly: 0 } }, 0)).toEqual([
     bed.set().backups[1],
   ]);
   await bed.check();

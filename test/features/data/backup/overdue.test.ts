@@ -58,6 +58,26 @@ it('an overdue backup puts data at risk, although its copies are in sync', () =>
   expect([riskIf(false, 'it fails')?.isSafe, riskIf(true, 'it fails')?.isSafe]).toEqual([true, false]);
 });
 
+it('status gives the way back from a rewrite, and says what space has cost', () => {
+  const { driver, views } = replicatedCluster();
+  const task = viewTask(
+    look(driver.peer, new Map(), new Map(), views),
+    [...driver.peer.state().tasks.values()][0] as never,
+  );
+  const riskIf = (data: object) => dataRiskOf({ ...task, data: { ...task.data, copiesWanted: 0, ...data } as never });
+  const held = [{ backup: 'bafkreic7e3c4vfexxa', cause: 'rewritten', reason: 'many files' }];
+  expect(riskIf({ held, error: 'no space' })).toMatchObject({
+    problem: 'a backup is held: many files; new backups fail: no space',
+    next: 'task-org restore db --backup c7e3c4vfexxa; if you meant that: task-org backup release db',
+    isSafe: false,
+  });
+  expect(riskIf({ spared: [held[0]?.backup], error: 'no space' })?.problem).toContain('thinning spares c7e3c4vfexxa');
+  expect(riskIf({ thinned: { backups: 3, oldestAt: START } })).toMatchObject({
+    label: 'HISTORY THINNED',
+    isSafe: true,
+  });
+});
+
 it('a machine that does not answer is asked again, and then does not count as backed up', async () => {
   const { driver, facts, task } = replicatedCluster();
   Object.assign(facts.get(N1) ?? {}, { copies: [{ taskId: task('db').id, slot: 0, state: 'running' }] });

@@ -17,6 +17,7 @@ const keeping = (keep: number) => readSettings({ keep }, DEFAULT_SETTINGS, { wal
 async function target() {
   const store = memoryStore();
   const limit = { snapshots: Infinity };
+  const goodAt: number[] = [];
   const manifests = (): string[] => [...store.objects.keys()].filter((name) => /^manifests\/.*-\w{32}$/.test(name));
   const write: typeof store.write = async (name, parts, signal) => {
     if (/^manifests\/.*-\w{32}$/.test(name) && manifests().length >= limit.snapshots)
@@ -32,14 +33,14 @@ async function target() {
 
   function run(kind: RunJob['kind'], fields: Partial<RunJob> = {}, call = record) {
     const { clusterId = 'ours' } = fields;
-    const view = { clusterId, at: Date.now(), dataKeys: [dataKey.toString('base64url')] };
+    const view = { clusterId, goodAt, at: Date.now(), dataKeys: [dataKey.toString('base64url')] };
     const client = { get: async () => ({ ...view, settings: [], tasks: [], removed: [] }) } as unknown as ApiClient;
     const job = { kind, clusterId, recoveryKey: RECOVERY_KEY, settings: keeping(9), mayDelete: true };
     const full = { ...job, newestAt: recorded.at(-1)?.at, ...fields } as RunJob;
     return runSteps({ job: full, client, repository, agent: { call, advance: () => {} } });
   }
   for (let i = 0; i < 3; i++) await run('backup');
-  return { store, limit, manifests, recorded, run };
+  return { store, limit, goodAt, manifests, recorded, run };
 }
 
 it('notices that the snapshots were deleted, in a check and in a backup', async () => {
@@ -70,6 +71,17 @@ it('records the new snapshot before it removes an expired one', async () => {
   await run('backup', { settings: keeping(1) }, call);
   expect(left).toEqual([[...expired, ...manifests()]]);
   expect(manifests()).toHaveLength(1);
+});
+
+it('keeps the snapshot from before a mass rewrite until the hold ends', async () => {
+  const { goodAt, manifests, recorded, run } = await target();
+  const good = manifests()[1];
+  goodAt.push(recorded[1]?.at ?? 0);
+  await run('backup', { settings: keeping(1) });
+  expect(manifests()).toEqual([good, expect.any(String)]);
+  goodAt.pop();
+  await run('prune', { settings: keeping(1) });
+  expect(manifests()).not.toContain(good);
 });
 
 it('recovers from a full target once fewer snapshots are to be kept', async () => {

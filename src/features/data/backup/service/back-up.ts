@@ -16,6 +16,7 @@ import type { Command } from '#model/commands.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { type BackupContext, newestOf } from './context.ts';
+import { withLoss } from './measure-loss.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
 import { type StoredSnapshot, storeStoppedData } from './stopped-data.ts';
 import { storeBackup } from './store-backup.ts';
@@ -113,7 +114,8 @@ export async function backUp(
     return before;
   }
   const replicatedAt = clock.mono();
-  const backup = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at, spanMs });
+  const record = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at, spanMs });
+  const backup = await withLoss(ctx, set, record, { isStopped: settled, isReread: found.root === null }, signal);
   ctx.unconfirmed.proposed(set, backup, ancestors);
   const recorded = commit(ctx, `the backup of ${set}`, entryOf(backup));
   // A master that dies now never replies, and a start may be waiting for this data, so the wait can be aborted if no

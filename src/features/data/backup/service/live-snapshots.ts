@@ -10,6 +10,7 @@ import { isChunkName } from '#storage/chunks/layout.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import { groupWriters, type Pausable, pauseTogether } from './group-writers.ts';
+import { watchStreamed } from './measure-loss.ts';
 import { createSetLocks } from './set-locks.ts';
 import { HOOK_TIMEOUT_MS, MAX_PAUSE_MS, runBeforeHook, runHook } from './snapshots.ts';
 import { dataOf } from './volume-context.ts';
@@ -96,6 +97,7 @@ export function createLiveSnapshots(
       } finally {
         if (!stopped.aborted) await runHook(writer, 'after', writer.policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
       }
+      await watchStreamed(ctx, set, { root: taken.root, at, files: taken.files, sizeBytes: taken.sizeBytes }, signal);
       await mkdir(dir, { recursive: true });
       await writeFile(join(dir, name), taken.root);
       return { ...taken, at };

@@ -45,11 +45,11 @@ const needOf = ({ usedBytes, availableBytes }: ChunkUsage): Need => ({
 });
 
 /** The thinnable backups held here, by data set. The set whose backups added the most bytes comes first. */
-function historiesHere({ peer }: Deps): History[] {
+function historiesHere({ peer, clock }: Deps): History[] {
   const state = peer.state();
   const histories = [...(state.heldData.get(peer.self) ?? [])].flatMap((id) => {
     const set = state.dataSets.get(id);
-    const candidates = set === undefined ? [] : thinnable(set, ownerOf(state, id)?.task.spec.backup);
+    const candidates = set === undefined ? [] : thinnable(set, ownerOf(state, id)?.task.spec.backup, clock.wall());
     const backups = candidates.filter(({ holders }) => holders.includes(peer.self));
     return backups.length === 0 ? [] : [{ set: id, backups }];
   });

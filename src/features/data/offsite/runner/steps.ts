@@ -5,6 +5,7 @@ import {
   describeDamage,
   type Exported,
   type ExportView,
+  heldSnapshots,
   parseRecoveryKey,
   type Repository,
   writeExport,
@@ -126,6 +127,8 @@ async function prune(work: Work, completeAt: number | undefined): Promise<Findin
   const { job, agent, repository } = work;
   agent.advance({ step: 'pruning' });
   const named = job.remove && (await namesToRemove(work, job.remove));
+  // Read now, because this run's own backup may have shown a mass rewrite.
+  const { goodAt } = await work.client.get<ExportView>('/v1/export');
   const { removedSnapshots, freedBytes, stopped } = await repository.prune({
     clusterId: job.clusterId,
     key: parseRecoveryKey(job.recoveryKey),
@@ -133,7 +136,8 @@ async function prune(work: Work, completeAt: number | undefined): Promise<Findin
     keep: (snapshots) => {
       if (named) return snapshots;
       const dated = snapshots.map((snapshot) => ({ snapshot, at: snapshot.about.at }));
-      return retainedSnapshots(dated, job.settings.keep, completeAt).map(({ snapshot }) => snapshot);
+      const kept = retainedSnapshots(dated, job.settings.keep, completeAt).map(({ snapshot }) => snapshot);
+      return [...kept, ...heldSnapshots(snapshots, goodAt)];
     },
   });
   if (stopped === undefined) return { snapshots: removedSnapshots, freedBytes };

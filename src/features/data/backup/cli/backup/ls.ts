@@ -1,18 +1,30 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { describeBackupProgress, describeCopies } from '#services/api/copies-text.ts';
+import { describeHold } from '#services/api/hold-text.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '#terminal/command.ts';
-import { age, bytes, type Column, type Listing, type ListOptions, note, printList, shortId } from '#terminal/output.ts';
+import {
+  age,
+  bytes,
+  type Column,
+  type Listing,
+  type ListOptions,
+  note,
+  printList,
+  printWarnings,
+  shortId,
+} from '#terminal/output.ts';
 import { queryString } from '#client/query-string.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 
 export const copiesOf = (v: { readonly copies: number; readonly copiesWanted: number }): string =>
   `${describeCopies(v.copies, v.copiesWanted, '/')}${v.copies < v.copiesWanted ? ' under-replicated' : ''}`;
 
-function reasonOf({ reason, held, pinned }: BackupView): string {
+function reasonOf({ reason, held, pinned, spared }: BackupView): string {
   if (held) return `held: ${held}`;
-  return reason || (pinned ? 'manual, kept until removed' : '');
+  if (pinned) return reason || 'manual, kept until removed';
+  return reason || (spared ? 'from before a loss of old data' : '');
 }
 
 export function backupColumns(options: ListOptions): Column<BackupView>[] {
@@ -57,7 +69,13 @@ export function lsCommand(backup: Command): void {
     'after',
     examples('task-org backup ls db', 'task-org backup ls --filter kind=branch', 'task-org backup ls -q db'),
   );
-  clientAction(command, async (client, task: string | undefined, options: ListOptions) =>
-    printList(await listBackups(client, task), backupColumns(options), (b) => b.id, options),
-  );
+  clientAction(command, async (client, task: string | undefined, options: ListOptions) => {
+    const listing = await listBackups(client, task);
+    printList(listing, backupColumns(options), (b) => b.id, options);
+    if (options.quiet || (listing.items.length > 0 && !listing.items.some(({ held }) => held))) return;
+    for (const volume of (await listVolumes(client, task)).items)
+      printWarnings(
+        (volume.held ?? []).filter(({ cause }) => cause === 'rewritten').map((held) => describeHold(volume.task, held)),
+      );
+  });
 }

@@ -1,0 +1,74 @@
+import { ownerOf } from '#core/state/apply-data.ts';
+import { watchFor } from '#core/state/backup-holds.ts';
+import { criteriaOf, isTooSmall } from '#core/state/backup-rewrites.ts';
+import { type DataLoss, type DataSetId, newestBackup, type TakenBackup } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { sameGeneration } from '#model/generation.ts';
+import { REWRITES_VERSION, type Streamed } from '#model/rewrites.ts';
+import type { LossRequest } from '#ports/data-trees.ts';
+import { commit } from '#services/commit.ts';
+import { recordStreamed, streamedEveryMs } from '../core-streamed.ts';
+import { type BackupContext, commandMeta } from './context.ts';
+
+// Measures what a snapshot has lost of the one before, from which the state machine notices a mass rewrite.
+
+/** The indexes that are compared may have to be fetched, and a final backup counts as downtime. */
+const TIMEOUT_MS = { running: 10 * 60_000, stopped: 30_000 } as const;
+
+/** Empty if nothing was lost, or if the measurement failed: the snapshot is still worth keeping. */
+async function measured(
+  { trees, log }: BackupContext,
+  set: DataSetId,
+  request: LossRequest,
+  timeoutMs: number,
+  signal: AbortSignal,
+): Promise<{ readonly loss?: DataLoss }> {
+  try {
+    const loss = await trees.measureLoss(request, AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
+    return loss.lost.files + loss.youngFiles > 0 ? { loss } : {};
+  } catch (error) {
+    signal.throwIfAborted();
+    log.warn({ set, error: String(error) }, 'this backup could not be checked for a mass rewrite');
+    return {};
+  }
+}
+
+export async function withLoss(
+  ctx: BackupContext,
+  set: DataSetId,
+  backup: TakenBackup,
+  { isStopped, isReread }: { readonly isStopped: boolean; readonly isReread: boolean },
+  signal: AbortSignal,
+): Promise<TakenBackup> {
+  const state = ctx.peer.state();
+  const known = state.dataSets.get(set);
+  const former = newestBackup(known);
+  if (known === undefined || former?.root !== backup.parent || isTooSmall(former)) return backup;
+  if (!clusterSupports(state, REWRITES_VERSION)) return backup;
+  const request = {
+    from: former.root,
+    root: backup.root,
+    isReread: isReread || !sameGeneration(former.generation, backup.generation),
+    ...criteriaOf(watchFor(known), backup.at, ownerOf(state, set)?.task.spec.backup?.everyMs ?? 0),
+  };
+  return { ...backup, ...(await measured(ctx, set, request, TIMEOUT_MS[isStopped ? 'stopped' : 'running'], signal)) };
+}
+
+/** For `history: offsite`. Call it while this machine still has the index of the snapshot before. */
+export async function watchStreamed(
+  ctx: BackupContext,
+  set: DataSetId,
+  snapshot: Streamed,
+  signal: AbortSignal,
+): Promise<void> {
+  const { streamed: former, watch } = ctx.peer.state().dataSets.get(set) ?? {};
+  if (!clusterSupports(ctx.peer.state(), REWRITES_VERSION) || (isTooSmall(former ?? snapshot) && isTooSmall(snapshot)))
+    return;
+  let found = {};
+  if (former !== undefined && watch !== undefined) {
+    const { settledBefore } = criteriaOf(watch, snapshot.at, streamedEveryMs(former, snapshot.at));
+    const request = { from: former.root, root: snapshot.root, settledBefore, isReread: true };
+    found = { parent: former.root, ...(await measured(ctx, set, request, TIMEOUT_MS.running, signal)) };
+  }
+  await commit(ctx, `the snapshot of ${set}`, recordStreamed.create(commandMeta(ctx), { set, snapshot, ...found }));
+}
