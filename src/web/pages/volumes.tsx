@@ -4,6 +4,7 @@ import { Action, Search } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link } from '../components/layout.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
 import { LoadedTable } from '../components/table.tsx';
+import { Trash } from '../components/trash.tsx';
 import { ago, bytes, count, matches, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { download } from '../state/download.ts';
@@ -66,6 +67,7 @@ export function Volumes() {
   return (
     <>
       <Heading title="Volumes" />
+      <Trash />
       <Card title="Data by replica" actions={<Search label="Search volumes" value={search} onChange={setSearch} />}>
         <LoadedTable
           query={query}
