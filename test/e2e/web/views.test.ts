@@ -247,6 +247,27 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
     await see('No volumes');
   });
 
+  it('brings a task back from the trash, and deletes one for good', async () => {
+    const command = ['sh', '-c', 'trap exit TERM; echo started >>data/log; cat data/log; sleep 600 & wait'];
+    await api('POST', '/tasks', sleeper('diary', { command, volumes: ['data:/data'] }));
+    const starts = async () => (await cluster.cli(1, ['logs', 'diary'])).stdout.match(/started/g)?.length;
+    await until('it has written', WAIT_MS, async () => (await starts()) === 1);
+    await api('DELETE', '/tasks/diary?force=true&volumes=true');
+    await go('volumes');
+    await button('Restore', card('Trash')).click();
+    await see('These tasks start again: diary.');
+    await checkView('trash');
+    await confirm();
+    await card('Trash').waitFor({ state: 'detached' });
+    await until('it has found its first line', WAIT_MS, async () => (await starts()) === 2);
+
+    await api('DELETE', '/tasks/diary?force=true&volumes=true');
+    await button('Delete', card('Trash')).click();
+    await confirm();
+    await card('Trash').waitFor({ state: 'detached' });
+    expect(await api('GET', '/trash')).toEqual({ items: [] });
+  });
+
   it('submits a job with files, downloads its result and reruns it', async () => {
     const name = `${'long ü '.repeat(20)}.txt`;
     await go('jobs');

@@ -139,7 +139,7 @@ function displaceData(change: Change, entry: Trashed): void {
 function putData(change: Change, { sets, volumes }: Trashed): void {
   const { state } = change;
   for (const set of sets.values())
-    if (backupsIn(set).length > 0 && !state.dataSets.has(set.id)) putDataSet(change, set);
+    if ((backupsIn(set).length > 0 || set.watch !== undefined) && !state.dataSets.has(set.id)) putDataSet(change, set);
   for (const [set, volume] of volumes) {
     // Its machines have left the cluster since, so the task can only start from a backup.
     const isLost = !volume.inSync.some((node) => state.peers.has(node)) && state.dataSets.has(set as DataSetId);
