@@ -91,6 +91,23 @@ export function nextToGiveWay<T extends Reclaimable>(
   return [worthwhile, useful].find(helps)?.[0] ?? 'nothing';
 }
 
+/**
+ * Likewise while the chunks of `deferred` wait for their collection. A backup waits for them. Other writes do not, if something can go
+ * whose space comes back at once.
+ */
+export function nextDespiteDelay<T extends Reclaimable>(
+  ledger: Ledger,
+  need: Need,
+  items: readonly T[],
+  deferred: readonly Reclaimable[],
+): T | 'enough' | 'nothing' {
+  const next = nextToGiveWay(without(ledger, deferred), need, items);
+  if (next !== 'enough' || need.use === 'backup') return next;
+  const withoutChunks = items.map((item) => ({ ...item, bytes: item.bytes - (item.storeBytes ?? 0), item }));
+  const atOnce = nextToGiveWay(ledger, need, withoutChunks);
+  return typeof atOnce === 'string' ? next : atOnce.item;
+}
+
 /** The standing need of every disk: it does not get full while something can give way. Less than `minGainBytes` would not last. */
 export const needOfDisk = (ledger: Ledger): Need => ({
   use: 'files',

@@ -85,11 +85,14 @@ export async function openBlobs(
   });
   /** By use. Refusals come in bursts. */
   const makingRoom = new Set<string>();
-  const refusals = watchRefusals((storeDir) => {
+  const refusals = watchRefusals(({ dir: storeDir, pendingBytes }) => {
     const use = storeDir === dir ? 'backup' : 'cache';
     if (!storeDir.startsWith(join(dataDir, '/')) || makingRoom.has(use)) return;
     makingRoom.add(use);
-    const making = service.space.makeRoom({ ...NEED_OF_CHUNK, use }, new AbortController().signal);
+    const making = service.space.makeRoom(
+      { use, bytes: NEED_OF_CHUNK.bytes + pendingBytes },
+      new AbortController().signal,
+    );
     void making.then(() => makingRoom.delete(use));
   });
   const imports = createSnapshotImports(chunkOptions);

@@ -4,7 +4,7 @@ import {
   type Kind,
   kindsFor,
   type Need,
-  nextToGiveWay,
+  nextDespiteDelay,
   PLANNED_KINDS,
   type Reclaimable,
   without,
@@ -204,7 +204,7 @@ export class SpaceKeeper {
     this.#deferred = this.#deferred.filter(({ until }) => clock.mono() < until);
     const [disk, storeDisk] = await Promise.all([diskAt(need.dir ?? dataDir, statfs), diskAt(dataDir, statfs)]);
     const deferred = isSameDisk(disk, storeDisk) ? this.#deferred.map(({ item }) => item) : [];
-    const next = nextToGiveWay(without(await this.#ledgerFor(need, signal), deferred), need, items);
+    const next = nextDespiteDelay(await this.#ledgerFor(need, signal), need, items, deferred);
     if (typeof next === 'string') return next;
     if (next.storeBytes !== undefined && !attempt.isCollected) {
       // Garbage goes before any backup.

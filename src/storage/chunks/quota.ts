@@ -80,7 +80,7 @@ export class Quota {
       );
       this.#ballastBytes = usage.ballastBytes;
       if (available < size) {
-        announceRefusal(this.#layout.dir);
+        announceRefusal({ dir: this.#layout.dir, pendingBytes });
         throw full(usage);
       }
       // Other threads write too, so measure more often as space runs out.
@@ -93,16 +93,23 @@ export class Quota {
 /** Many threads write chunks, and the agent makes room for all of them. */
 const REFUSALS = 'task-org chunk refusals';
 
-function announceRefusal(dir: string): void {
+interface Refusal {
+  /** Of the store. */
+  readonly dir: string;
+  /** What the thread has written, but a measurement of the store does not show yet. */
+  readonly pendingBytes: number;
+}
+
+function announceRefusal(refusal: Refusal): void {
   const channel = new BroadcastChannel(REFUSALS);
-  channel.postMessage(dir);
+  channel.postMessage(refusal);
   channel.close();
 }
 
-/** Calls `listener` with the directory of a store whenever a thread of this process refuses a chunk for lack of space. */
-export function watchRefusals(listener: (dir: string) => void): { close(): void } {
+/** Calls `listener` whenever a thread of this process refuses a chunk for lack of space. */
+export function watchRefusals(listener: (refusal: Refusal) => void): { close(): void } {
   const channel = new BroadcastChannel(REFUSALS);
-  channel.onmessage = ({ data }) => listener(String(data));
+  channel.onmessage = ({ data }) => listener(data as Refusal);
   channel.unref();
   return channel;
 }

@@ -3,6 +3,7 @@ import {
   GIVE_WAY_ORDER,
   type Need,
   needOfDisk,
+  nextDespiteDelay,
   nextToGiveWay,
   type Reclaimable,
   without,
@@ -88,4 +89,12 @@ test.each<[number, number, string[]]>([
   [0, 40, ['old', 'nothing']],
 ])('with %i free, the trash of %i goes only if that keeps the disk from being full', (free, bytes, expected) => {
   expect(gone(disk(free), needOfDisk(disk(free)), [trash('old', bytes)])).toEqual(expected);
+});
+
+test('while chunks wait for their collection, a disk that is filling up takes files, but no further chunks', () => {
+  const [chunks, volume] = [trash('chunks', 200), trash('volume', 200, 0)];
+  const next = (need: Need, ...items: Reclaimable[]) => nextDespiteDelay(disk(50), need, items, [trash('gone', 200)]);
+  expect(next(needOfDisk(disk(50)), chunks, volume)).toBe(volume);
+  expect(next(needOfDisk(disk(50)), chunks)).toBe('enough');
+  expect(next({ use: 'backup', bytes: 100 }, chunks, volume)).toBe('enough');
 });

@@ -91,15 +91,15 @@ test('a write is repeated for as long as something gives way', async () => {
   await expect(write(900)).rejects.toThrow('it is full');
 });
 
-test('a refused chunk is announced to the agent', async () => {
+test('a refused chunk is announced to the agent, with the chunks that are in no shard yet', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'quota-'));
-  const heard = Promise.withResolvers<void>();
-  const watch = watchRefusals((refused) => refused === dir && heard.resolve());
+  const heard = Promise.withResolvers<number>();
+  const watch = watchRefusals((refused) => refused.dir === dir && heard.resolve(refused.pendingBytes));
   onTestFinished(() => {
     watch.close();
     rmSync(dir, { recursive: true });
   });
   const quota = new Quota(layoutOf(dir), { quotaBytes: 4096, ballastBytes: 0 });
-  expect(() => quota.claim(5000, 0)).toThrow('quota');
-  await heard.promise;
+  expect(() => quota.claim(10, 4096)).toThrow('quota');
+  expect(await heard.promise).toBe(4096);
 });

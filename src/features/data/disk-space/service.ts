@@ -6,6 +6,8 @@ import { isReadOnly } from '#adapters/host/read-only.ts';
 import { needOfDisk } from '#core/space/give-way.ts';
 import { roomFor } from '#core/space/ledger.ts';
 import { startRounds } from '#services/rounds.ts';
+import { discardedVolumes } from '#core/state/replicated-volumes.ts';
+import { trashEntries } from '#core/state/trash.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker } from '#model/record-schemas.ts';
@@ -62,6 +64,14 @@ export function createDiskService(ctx: FeatureContext, sources: UsageSources): F
   driver.onStoreStall(onStoreStall);
 
   const { space } = sources.blobs;
+  space.register({
+    kinds: ['trash'],
+    list: async (signal) => {
+      const state = driver.peer.state();
+      const isUnused = trashEntries.all(state).size + discardedVolumes.all(state).size === 0;
+      return isUnused ? [] : await (await import('./trash-space.ts')).trashItems(ctx, sources, signal);
+    },
+  });
   /** By directory: nothing could give way there, and it is not tried again before this time. */
   const restUntil = new Map<string, number>();
   async function keepDisksFromFilling(): Promise<void> {

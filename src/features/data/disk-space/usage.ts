@@ -1,11 +1,12 @@
 import { lstat, opendir } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { localDataIn } from '#adapters/data-dir/local-data.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
 import { GIVE_WAY_ORDER } from '#core/space/give-way.ts';
 import { reserveFor } from '#core/space/ledger.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
+import { trashOn } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -59,12 +60,23 @@ export function createUsageReport(ctx: FeatureContext, sources: UsageSources): (
       sources.copies(),
     ]);
     const entries = [...recordedAmounts(driver.peer.state(), driver.peer.self, stamps)];
-    for (const { set = '(unknown)', dir } of copies) entries.push([set, { liveBytes: (await walk([dir])).bytes }]);
+    const trash = trashOn(driver.peer.state(), driver.peer.self);
+    const trashedIds = new Set(trash.flatMap(({ volumeIds }) => volumeIds));
+    let trashedCopyBytes = 0;
+    for (const { set = '(unknown)', dir } of copies) {
+      const { bytes } = await walk([dir]);
+      if (trashedIds.has(basename(dir))) trashedCopyBytes += bytes;
+      else entries.push([set, { liveBytes: bytes }]);
+    }
     const dataSets = [...Map.groupBy(entries, ([id]) => id)].map(([id, own]) => ({ id, ...sum(own) }));
     const total = sum(entries);
     const freeing = sources.blobs.pendingRelease() ?? null;
     const storedBytes = Math.max(0, store.usedBytes - (freeing?.bytes ?? 0));
-    const branchBytes = Math.min(total.branchBytes, storedBytes);
+    // The records count chunks before compression, so the trash gets no more than its share of the store.
+    const recordedBytes = trash.reduce((bytes, { backupBytes }) => bytes + backupBytes, 0);
+    const scale = Math.min(1, storedBytes / (recordedBytes + total.backupBytes + total.branchBytes || 1));
+    const trashedChunkBytes = Math.floor(scale * recordedBytes);
+    const branchBytes = Math.min(total.branchBytes, storedBytes - trashedChunkBytes);
     return {
       sizeBytes: ledger.sizeBytes,
       freeBytes: ledger.freeBytes,
@@ -78,7 +90,8 @@ export function createUsageReport(ctx: FeatureContext, sources: UsageSources): (
         bytes: items.reduce((bytes, item) => bytes + (item.kind === kind && !item.isFreeing ? item.bytes : 0), 0),
       })).filter(({ bytes }) => bytes > 0),
       ...total,
-      backupBytes: storedBytes - branchBytes,
+      backupBytes: storedBytes - trashedChunkBytes - branchBytes,
+      trashBytes: trashedChunkBytes + trashedCopyBytes,
       branchBytes,
       ...(await figures),
       ageMs: Math.round(clock.mono() - at),
@@ -153,7 +166,7 @@ async function engineImageBytes(): Promise<number | null> {
 }
 
 /** Adds up the allocated blocks, breadth first. It skips what vanishes or cannot be read. */
-async function walk(roots: readonly string[], skipped: readonly string[] = []) {
+export async function walk(roots: readonly string[], skipped: readonly string[] = []) {
   const paths = [...roots];
   let [bytes, isPartial] = [0, false];
   for (const path of paths)
