@@ -20,6 +20,8 @@ export interface OnlyCopies {
   readonly backups?: BackupsSummary;
   /** No other machine has an in-sync copy of its replicated volume. */
   readonly hasVolume?: boolean;
+  /** It was deleted, and can still be restored. A machine that leaves does not hand it over. */
+  readonly inTrash?: boolean;
 }
 
 export function summarize(backups: readonly { readonly at: number; readonly sizeBytes: number }[]): BackupsSummary {
@@ -37,9 +39,9 @@ export function describeBackups(summary: BackupsSummary, now: number, noun = 'ba
     : `${summary.count} ${noun}s (${ages} old, up to ${size} each)`;
 }
 
-function describeOnlyCopies({ set, backups, hasVolume }: OnlyCopies, now: number): string {
+function describeOnlyCopies({ set, backups, hasVolume, inTrash }: OnlyCopies, now: number): string {
   const parts = [...(hasVolume ? ['the replicated volume'] : []), ...(backups ? [describeBackups(backups, now)] : [])];
-  return `${parts.join(' and ')} of ${set}`;
+  return `${parts.join(' and ')} of ${set}${inTrash ? ' in the trash' : ''}`;
 }
 
 export const listOnlyCopies = (all: readonly OnlyCopies[], now: number): string =>
@@ -56,5 +58,9 @@ export function onlyCopyWarnings(
   remedy = `have ${node} running, and hand it over there with task-org node leave, without --force`,
 ): string[] {
   const warnings = all.map((one) => `only ${node} has ${describeOnlyCopies(one, now)}`);
-  return all.length === 0 ? [] : [...warnings, `the cluster loses that data with ${node}; to keep it, ${remedy}`];
+  if (all.some(({ inTrash }) => !inTrash))
+    warnings.push(`the cluster loses that data with ${node}; to keep it, ${remedy}`);
+  if (all.some(({ inTrash }) => inTrash))
+    warnings.push(`the trash is not handed over; to keep its data, run task-org restore --trash while ${node} runs`);
+  return warnings;
 }

@@ -4,8 +4,9 @@ import type { NodeId } from '#model/ids.ts';
 import { holdsVolume, ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { retained } from '../state/backup-retention.ts';
-import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts';
+import { activeVolume, replicatedVolumes, type VolumeRecord } from '../state/replicated-volumes.ts';
 import { taskNamed } from '../state/task-named.ts';
+import { trashContents } from '../state/trash.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Answers which history would be lost with some machines, or by a change of tasks. Every command, view and alert asks here.
@@ -34,12 +35,19 @@ export function lostWithMachine(state: ClusterState, node: NodeId): OnlyCopies[]
     ...(state.heldData.get(node) ?? []),
     ...(replicatedVolumes.all(state).keys() as Iterable<DataSetId>),
   ]);
-  return [...ids].sort().flatMap((set) => {
-    const backups = backupsOnlyOn(state, state.dataSets.get(set), isGone);
-    const hasVolume = isOnlyOn(state, activeVolume(state, set)?.inSync ?? [], isGone);
+  const lost = (set: string, record: DataSetRecord | undefined, volume: VolumeRecord | undefined): OnlyCopies[] => {
+    const backups = backupsOnlyOn(state, record, isGone);
+    const hasVolume = isOnlyOn(state, volume?.inSync ?? [], isGone);
     if (backups.length === 0 && !hasVolume) return [];
-    return { set, ...(backups.length > 0 && { backups: summarize(backups) }), ...(hasVolume && { hasVolume }) };
-  });
+    return [{ set, ...(backups.length > 0 && { backups: summarize(backups) }), ...(hasVolume && { hasVolume }) }];
+  };
+  const trashed = trashContents(state).flatMap(({ sets, volumes }) =>
+    [...new Set([...sets.keys(), ...volumes.keys()])].flatMap((set) => lost(set, sets.get(set), volumes.get(set))),
+  );
+  return [
+    ...[...ids].sort().flatMap((set) => lost(set, state.dataSets.get(set), activeVolume(state, set))),
+    ...trashed.map((one) => ({ ...one, inTrash: true })),
+  ];
 }
 
 /** One warning for each history that ends, or gets fewer copies, once these specs are deployed together. */

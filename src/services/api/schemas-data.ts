@@ -25,6 +25,7 @@ export const OnlyCopiesView = Type.Object({
   set: Type.String(),
   backups: Type.Optional(BackupsSummary),
   hasVolume: Type.Optional(Type.Boolean({ description: 'the only in-sync copy of its replicated volume' })),
+  inTrash: Type.Optional(Type.Boolean()),
 });
 
 /** What would survive if the task's machine died now. With several replicas, the worst case. */

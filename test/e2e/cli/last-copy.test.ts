@@ -78,6 +78,14 @@ describe('before history ends', () => {
       warnings: [expect.stringContaining('task-org offsite key vault')],
     });
   });
+
+  it('uninstall names what the last machine has in the trash', async () => {
+    expect(await user.run('.', 'rm -fv ledger')).toMatchObject({ code: 0 });
+    // Without a terminal and --yes, it stops at its question.
+    const { code, stderr } = await user.run('.', 'uninstall --volumes');
+    expect(code).toBe(1);
+    expect(stderr).toMatch(/only node1 has \d+ backups .* of ledger.0 in the trash[\s\S]*nothing was changed/);
+  });
 });
 
 describe('in another folder with the name of a stack', () => {

@@ -71,10 +71,11 @@ async function whyNotLeave(
   return obstacles.length > 0 ? refused(`this machine cannot leave: ${obstacles.join('; ')}`, hint) : undefined;
 }
 
-async function warnOfOnlyCopies(client: ApiClient, { self, peers }: ClusterView): Promise<void> {
+async function warnOfOnlyCopies(client: ApiClient, { self, peers }: ClusterView, handsOver: boolean): Promise<void> {
   const { name, onlyCopies = [] } = await client.get<NodeView>(`/v1/nodes/${self}`);
   const remedy = peers.length === 1 ? 'first run task-org backup export --all --to DIR' : undefined;
-  for (const warning of onlyCopyWarnings(name, onlyCopies, Date.now(), remedy)) printWarnings([warning]);
+  const lost = onlyCopies.filter(({ inTrash }) => inTrash || !handsOver);
+  for (const warning of onlyCopyWarnings(name, lost, Date.now(), remedy)) printWarnings([warning]);
 }
 
 function requireGone(left: readonly string[]): void {
@@ -136,8 +137,8 @@ async function uninstall(options: Options): Promise<void> {
   ];
   note('This will:');
   for (const step of steps) if (step) note(`  - ${step}`);
-  // An orderly leave hands everything over, or fails. With --force, the command goes on after such a failure.
-  if (view && (leaves ? options.force : obstacle || options.volumes)) await warnOfOnlyCopies(client, view);
+  // An orderly leave hands over all but the trash, or fails. With --force, the command goes on after such a failure.
+  if (view && (leaves || obstacle || options.volumes)) await warnOfOnlyCopies(client, view, leaves && !options.force);
   else if (!view && hasData && options.volumes && !hasLeft(dir))
     printWarnings(['the peer does not answer, so it is unknown which backups only this machine has']);
   await confirm('Uninstall task-org?', options.yes);

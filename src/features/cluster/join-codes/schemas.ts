@@ -19,7 +19,7 @@ export const LeaveView = Type.Object({
   ...AdmittedNode.properties,
   obstacles: Type.Optional(Type.Array(Type.String(), { description: 'Of a dry run: what could not move away.' })),
   warnings: Type.Optional(
-    Type.Array(Type.String(), { description: 'With force: the data that only this machine has.' }),
+    Type.Array(Type.String(), { description: 'The data that the cluster loses with this machine.' }),
   ),
 });
 export type LeaveView = Static<typeof LeaveView>;

@@ -50,7 +50,9 @@ function pairingRoutes(app: Routes, ctx: FeatureContext, pairing: () => Pairing)
       }),
     }),
     async ({ body }) => {
-      const lost = body.force ? lostWithMachine(ctx.driver.peer.state(), ctx.transport.self) : [];
+      const lost = lostWithMachine(ctx.driver.peer.state(), ctx.transport.self).filter(
+        ({ inTrash }) => inTrash || body.force,
+      );
       const warnings = onlyCopyWarnings(ctx.name, lost, ctx.clock.wall());
       if (body.dryRun) checkLeave(ctx);
       else await leave(ctx, body.force === true);
