@@ -23,7 +23,7 @@ import type { Log } from '#ports/log.ts';
 /** Standbys stay out of space that was freed for a write until it is used, or for this long. */
 const PROMISE_MS = 6 * 3_600_000;
 /** Recently used chunks are collected 21 minutes after their removal, which takes a while too. */
-const DEFERRED_MS = 23 * 60_000;
+export const DEFERRED_MS = 23 * 60_000;
 
 /** After a refused chunk. What its writer needs in all is unknown, so more gives way each time it is refused again. */
 export const NEED_OF_CHUNK: Need = { use: 'backup', bytes: 4 * LIMITS.chunkBytes };
@@ -31,6 +31,8 @@ export const NEED_OF_CHUNK: Need = { use: 'backup', bytes: 4 * LIMITS.chunkBytes
 export interface SpaceItem extends Reclaimable {
   /** It has files on the disks of these. Default: the data directory. */
   readonly dirs?: readonly string[];
+  /** Its chunks could not be collected yet, and others may be on their way back. A need for which it is next waits. */
+  readonly isTooRecent?: boolean;
   /** Deletes it, or its records if it has chunks. False if it is needed after all. */
   release(signal: AbortSignal): Promise<boolean>;
 }
@@ -206,6 +208,7 @@ export class SpaceKeeper {
     const deferred = isSameDisk(disk, storeDisk) ? this.#deferred.map(({ item }) => item) : [];
     const next = nextDespiteDelay(await this.#ledgerFor(need, signal), need, items, deferred);
     if (typeof next === 'string') return next;
+    if (next.isTooRecent && (need.use === 'backup' || next.bytes === next.storeBytes)) return 'enough';
     if (next.storeBytes !== undefined && !attempt.isCollected) {
       // Garbage goes before any backup.
       attempt.isCollected = true;

@@ -2,9 +2,9 @@ import { basename } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { discardedVolumes } from '#core/state/replicated-volumes.ts';
 import { dropTrash, trashOn } from '#core/state/trash.ts';
-import { commit } from '#services/commit.ts';
-import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { commit } from '#services/commit.ts';
+import { DEFERRED_MS, type SpaceItem } from '#storage/blobs/space-keeper.ts';
 import { type UsageSources, walk } from './usage.ts';
 
 // Enters the trash in the ledger of the data directory's disk.
@@ -39,12 +39,21 @@ export async function trashItems(
   ];
   // The records count chunks before compression, and once for each entry that has them.
   let storedBytes = uses.length === 0 ? 0 : (await sources.blobs.usage(signal)).usedBytes;
-  for (const { id, backupBytes, volumeIds } of uses) {
+  const isRecent = (at: number): boolean => Math.abs(clock.wall() - at) < DEFERRED_MS;
+  // The holders of a backup run short together, and each must wait for what another has dropped.
+  const hasDropped = peer.state().events.some(({ type, at }) => type === 'trash.dropped' && isRecent(at));
+  for (const { id, at, backupBytes, volumeIds } of uses) {
     const storeBytes = Math.min(backupBytes, storedBytes);
     storedBytes -= storeBytes;
     const bytes = storeBytes + (volumeIds.length === 0 ? 0 : await bytesOf((one) => volumeIds.includes(one)));
     const release = (closing: AbortSignal): Promise<boolean> => drop(id, volumeIds, closing);
-    items.push({ kind: 'trash', id, bytes, ...(storeBytes > 0 && { storeBytes }), release });
+    items.push({
+      kind: 'trash',
+      id,
+      bytes,
+      ...(storeBytes > 0 && { storeBytes, isTooRecent: hasDropped && isRecent(at) }),
+      release,
+    });
   }
   return items;
 }

@@ -2,14 +2,14 @@ import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { MACHINE_COLUMNS, usageNotes } from '#features/data/disk-space/text.ts';
-import { createUsageReport } from '#features/data/disk-space/usage.ts';
-import { trashItems } from '#features/data/disk-space/trash-space.ts';
 import { trashOn } from '#core/state/trash.ts';
-import type { NodeId } from '#model/ids.ts';
+import { MACHINE_COLUMNS, usageNotes } from '#features/data/disk-space/text.ts';
+import { trashItems } from '#features/data/disk-space/trash-space.ts';
+import { createUsageReport } from '#features/data/disk-space/usage.ts';
 import { dataSetOf } from '#model/backups.ts';
+import type { NodeId } from '#model/ids.ts';
 import { SILENT_LOG } from '#ports/log.ts';
-import { assign, commit, taken } from '#test/core/state/fixtures.ts';
+import { assign, commit, START, taken } from '#test/core/state/fixtures.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
 import { keeperOf } from '#test/fixtures/space.ts';
 
@@ -70,7 +70,14 @@ it('shows the trash in a column of its own, and lets its oldest entry give way t
   }
   const propose = async (command: never) => ({ ok: true, result: run(command) });
   const driver = { peer: { self: 'n2', state: () => state }, propose };
-  const ctx = { dataDir, driver, clock: { mono: () => 0, wall: () => 0 }, runtime: () => undefined, log: SILENT_LOG };
+  const time = { wall: START };
+  const ctx = {
+    dataDir,
+    driver,
+    clock: { mono: () => 0, wall: () => time.wall },
+    runtime: () => undefined,
+    log: SILENT_LOG,
+  };
   const trashed = (): string[] => trashOn(state, 'n2' as NodeId).map(({ name }) => name);
   // Each backup is compressed to half its size, and the quota is used up.
   const usage = async () =>
@@ -92,4 +99,8 @@ it('shows the trash in a column of its own, and lets its oldest entry give way t
   const backUp = (bytes: number) => space.makeRoom({ use: 'backup', bytes }, new AbortController().signal);
   expect([await backUp(400), trashed()]).toEqual([false, ['old', 'new']]);
   expect([await backUp(100), trashed()]).toEqual([true, ['new']]);
+  // The chunks of an entry this young would not come back yet.
+  expect([await backUp(200), trashed()]).toEqual([true, ['new']]);
+  time.wall += 3_600_000;
+  expect([await backUp(200), trashed()]).toEqual([true, []]);
 });
