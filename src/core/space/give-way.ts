@@ -8,7 +8,7 @@ export const GIVE_WAY_ORDER = [
   'unused-image',
   /** Of the revisions before the previous one. */
   'earlier-image',
-  /** The image that a rollback would return to. */
+  /** The image that a rollback, or a restore from the trash, would return to. */
   'previous-image',
   'trash',
   'surplus-copy',

@@ -26,19 +26,19 @@ export const imagesIn = (records: unknown): string[] => [
 
 /**
  * The names and ids of every image that a task, a submission, a revision, a job or any other record refers to. Those of work that
- * waits for a machine come first, then those of other tasks. Reads all records but those with the prefix `except`.
+ * waits for a machine come first, then those of other tasks. Reads all records but those with a prefix in `except`.
  */
 export function referencedImages(
   state: ClusterState,
   pending: Iterable<Submission>,
-  except?: string,
+  except: readonly string[] = [],
 ): ReadonlySet<string> {
   const tasks = [...state.tasks.values()];
   const waiting = tasks.filter(
     ({ desired, slots }) => desired === 'running' && slots.some((slot) => slot.state.kind === 'pending'),
   );
   const records = [...state.tables].flatMap(([prefix, table]) =>
-    prefix === FINISHED_RUNS || prefix === except ? [] : [...table.values()],
+    prefix === FINISHED_RUNS || except.includes(prefix) ? [] : [...table.values()],
   );
   const found = new Set<string>();
   for (const holder of holdersIn([

@@ -45,7 +45,7 @@ export type TrashEntry = Static<typeof TrashEntry>;
 
 /** By id. The keys of the other tables are that id, a slash, and the key that the record had. */
 export const trashEntries = defineRecord({ prefix: 'trash', since, schema: TrashEntry });
-const trashedTasks = defineRecord({ prefix: 'trash-task', since, schema: TaskSpec });
+export const trashedTasks = defineRecord({ prefix: 'trash-task', since, schema: TaskSpec });
 export const trashedData = defineRecord({
   prefix: 'trash-data',
   since,
@@ -61,6 +61,7 @@ const trashedRecords = defineRecord({ prefix: 'trash-record', since, schema: Typ
 
 const CONTENTS = [trashedTasks, trashedData, trashedVolumes, trashedRecords];
 export const TRASH_RECORDS = [trashEntries, ...CONTENTS];
+export const TRASH_PREFIXES = TRASH_RECORDS.map(({ prefix }) => prefix);
 
 export interface Trashed extends TrashEntry {
   readonly id: string;

@@ -1,5 +1,6 @@
 import { tmpdir } from 'node:os';
 import { expect, test } from 'vitest';
+import { trashedTasks } from '#core/state/trash.ts';
 import { createImageSpace } from '#features/applications/images/service/image-space.ts';
 import { revisionSpecs } from '#features/applications/rolling-updates/model.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -57,6 +58,13 @@ function machine({ otherBytes = 0, built = 0, tagged = 0, isCurrent = true, mayP
   };
   return {
     left,
+    /** Version 6 is then only in the trash. */
+    moveToTrash: () => {
+      const { spec } = s.task('app');
+      s.must({ type: 'task.remove', taskId: 'app' });
+      s.state.tables.set(trashedTasks.prefix, new Map([['1/app', spec]]));
+      images = images.slice(-1);
+    },
     pull: (bytes: number) => space.withRoom(SIGNAL, () => pull(bytes)),
     view: () =>
       viewImages(
@@ -90,6 +98,21 @@ test('the previous version gives way last, to a pull that has failed, if a regis
   await expect(offline.pull(45)).rejects.toThrow('cannot pull');
   expect(offline.left()).toEqual([5, 6]);
 });
+
+test.each([
+  [{}, []],
+  [{ built: 6 }, [6]],
+  [{ mayPull: false }, [6]],
+])(
+  'the image of a task in the trash gives way only to a failed pull, and if a registry has it: %j',
+  async (setting, left) => {
+    const m = machine({ otherBytes: 85, ...setting });
+    m.moveToTrash();
+    expect(await m.release(true)).toEqual([6]);
+    await m.pull(12).catch(() => {});
+    expect(m.left()).toEqual(left);
+  },
+);
 
 test('earlier versions are listed', () => {
   expect(

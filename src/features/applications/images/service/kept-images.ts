@@ -1,4 +1,5 @@
 import { referencedImages } from '#core/state/image-references.ts';
+import { TRASH_PREFIXES, trashedTasks } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { currentPins, isPinnedReference, pinnedReference } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
@@ -9,7 +10,8 @@ import { historyOf, previousRevision, revisionOf } from '#features/applications/
 import { revisionSpecs } from '#features/applications/rolling-updates/model.ts';
 import type { Dependencies } from './image-cleanup.ts';
 
-// A task's history keeps the images of its earlier revisions. Those that a registry can supply again give way before a disk is full.
+// A task's history keeps the images of its earlier revisions, and the trash those of its tasks. Those that a registry can supply again
+// give way before a disk is full.
 
 type KeptKind = 'earlier-image' | 'previous-image';
 
@@ -21,7 +23,7 @@ interface Kept {
 }
 
 function keptIn(state: ClusterState, pending: Iterable<Submission>, mayPull: boolean): Kept {
-  const needed = new Set(referencedImages(state, pending, revisionSpecs.prefix));
+  const needed = new Set(referencedImages(state, pending, [revisionSpecs.prefix, ...TRASH_PREFIXES]));
   const previous = new Set<string>();
   const found: { reference: string; at: number }[] = [];
   for (const task of state.tasks.values()) {
@@ -39,16 +41,23 @@ function keptIn(state: ClusterState, pending: Iterable<Submission>, mayPull: boo
       }
     }
   }
+  for (const spec of trashedTasks.all(state).values())
+    for (const pin of currentPins(spec)) {
+      const reference = pinnedReference(spec.image, pin);
+      (pin.repoDigest === undefined || !mayPull ? needed : previous).add(reference);
+      found.push({ reference, at: 0 });
+    }
   const kindOf = (reference: string): KeptKind => (previous.has(reference) ? 'previous-image' : 'earlier-image');
   const sorted = found.sort((a, b) => a.at - b.at).filter(({ reference }) => !needed.has(reference));
   return { dispensable: new Map(sorted.map(({ reference }) => [reference, kindOf(reference)])), needed };
 }
 
-/** The images on this machine that only a rollback needs, oldest first. */
+/** The images on this machine that only a rollback or the trash needs, oldest first. */
 async function findKept(deps: Dependencies, signal: AbortSignal): Promise<(LocalImage & { kind: KeptKind })[]> {
   const { driver, imageStore, fetched } = deps;
   const kept = (): Kept => keptIn(driver.peer.state(), driver.peer.pending().values(), deps.mayPull);
-  if (revisionSpecs.all(driver.peer.state()).size === 0 || kept().dispensable.size === 0) return [];
+  const isUnused = [revisionSpecs, trashedTasks].every((table) => table.all(driver.peer.state()).size === 0);
+  if (isUnused || kept().dispensable.size === 0) return [];
   await fetched.load();
   const [images, inContainers] = await Promise.all([imageStore.list(signal), deps.imagesOfContainers(signal)]);
   const { dispensable, needed } = kept();
