@@ -16,6 +16,7 @@ const QUICK_CLUSTERS = ['test/e2e/recovery/ledger.test.ts'];
 const SIMULATIONS = [
   'chaos/sim/{campaign,nat,overload,slow-disks,volumes,whole-home}',
   'cli/simulate',
+  'core/state/rewrites',
   'features/compute/{chains,strategies}/simulated',
   'features/compute/jobs/simulation',
 ].map((name) => `test/${name}.test.ts`);

@@ -314,7 +314,7 @@ export function backupDrop(change: Change, { set, roots, all }: CommandOf<'backu
   const needsNone = isOffsiteOnly(owner?.task.spec) && isInVolume && left.backups.length === 0;
   if (newest !== undefined && roots.includes(newest.root) && owner !== undefined && !needsNone)
     return refused('refused', `${newest.root} is the newest backup of an existing task: choose another one first`);
-  if (left.backups.length + left.branches.length === 0) deleteDataSet(change, known);
+  if (left.backups.length + left.branches.length === 0 && left.heldOffsite === undefined) deleteDataSet(change, known);
   else putDataSet(change, left);
   addEvent(change, 'backup.dropped', set, `${roots.length} backup${roots.length === 1 ? '' : 's'} of ${set} discarded`);
   return OK;

@@ -337,6 +337,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const requested = need(set);
     const { taskId, spec } = requested.of.replica;
     if (skipsBackups(taskId)) {
+      // The request of a restore can arrive before its record.
+      if (!isBeingReplaced(taskId)) await ctx.catchUp();
       if (!isBeingReplaced(taskId)) throw offsiteOnlyError(spec.name);
       neededForRestore.add(set);
     }
