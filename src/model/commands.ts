@@ -113,7 +113,7 @@ export const COMMAND_SCHEMAS = {
   'task.remove': define('task.remove', {
     taskId: TaskIdSchema,
     data: Type.Optional(Type.Boolean()),
-    trash: Type.Optional(Type.Literal(true)),
+    trash: Type.Optional(Closed({ isUnsaved: Type.Boolean() })),
   }),
   'slot.assign': define('slot.assign', {
     ...slot,

@@ -1,7 +1,7 @@
 import { type BackupRecord, type DataSetId, type DataSetRecord, dataSetOf } from '#model/backups.ts';
 import { describeBackups, type OnlyCopies, summarize } from '#model/history-loss.ts';
 import type { NodeId } from '#model/ids.ts';
-import { holdsVolume, ownDataVolumes } from '#model/task-mounts.ts';
+import { ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { retained } from '../state/backup-retention.ts';
 import { activeVolume, replicatedVolumes, type VolumeRecord } from '../state/replicated-volumes.ts';
@@ -54,13 +54,8 @@ export function lostWithMachine(state: ClusterState, node: NodeId): OnlyCopies[]
 export function lostWithSpecs(state: ClusterState, specs: readonly TaskSpec[], now: number): string[] {
   return specs.flatMap((after) => {
     const before = taskNamed(state, after.name)?.spec;
-    // A volume that moves to another task takes its history along.
-    const dropped = (before ? ownDataVolumes(before) : [])
-      .filter(({ name, seed }) => seed === undefined && !specs.some((spec) => holdsVolume(spec, name)))
-      .map(({ name }) => name);
     return Array.from({ length: after.replicas }, (_, slot) => state.dataSets.get(dataSetOf(after.name, slot))).flatMap(
-      (set) =>
-        set?.backups.length ? lossesOf(set, { before, after, dropped }, now).map((one) => `${set.id}: ${one}`) : [],
+      (set) => (set?.backups.length ? lossesOf(set, { before, after }, now).map((one) => `${set.id}: ${one}`) : []),
     );
   });
 }
@@ -68,11 +63,9 @@ export function lostWithSpecs(state: ClusterState, specs: readonly TaskSpec[], n
 interface SpecChange {
   readonly before: TaskSpec | undefined;
   readonly after: TaskSpec;
-  /** The volumes that no task mounts any more. */
-  readonly dropped: readonly string[];
 }
 
-function lossesOf({ id, backups }: DataSetRecord, { before, after, dropped }: SpecChange, now: number): string[] {
+function lossesOf({ id, backups }: DataSetRecord, { before, after }: SpecChange, now: number): string[] {
   const [was, policy] = [before?.backup, after.backup];
   const all = describeBackups(summarize(backups), now);
   if (policy === undefined) {
@@ -95,10 +88,6 @@ function lossesOf({ id, backups }: DataSetRecord, { before, after, dropped }: Sp
   if (expiring.length > (was ? 0 : FINAL_BACKUPS))
     losses.push(
       `with this keep, the next backup deletes ${describeBackups(summarize(expiring), now)} of its ${backups.length}; leave keep higher, or save one first with task-org volume export ${id} --backup ID`,
-    );
-  if (dropped.length > 0 && !backups.at(-1)?.pinned)
-    losses.push(
-      `the volume ${dropped.join(', ')} is no longer backed up, and its history expires with the present ${all}; to keep its data, first run task-org backup now ${id}`,
     );
   if (policy.history === 'one-machine' && was !== undefined && was.history !== 'one-machine')
     losses.push(

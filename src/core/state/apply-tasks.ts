@@ -277,14 +277,15 @@ export function taskRemove(change: Change, command: CommandOf<'task.remove'>, ca
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
   const stays = whySharedTaskStays(before, data === true);
   if (stays !== undefined && clusterSupports(change.state, SHARED_VOLUMES_SINCE)) return refused('refused', stays);
-  const hasData = (): boolean =>
-    before.spec.backup !== undefined || dataSetsOf(change.state, before.spec.name).length > 0;
-  if (data && trash && hasData()) openTrash(change, { kind: 'task', name: before.spec.name }, [before]);
+  const { name } = before.spec;
+  const hasData = (): boolean => before.spec.backup !== undefined || dataSetsOf(change.state, name).length > 0;
+  if (data && trash && hasData())
+    openTrash(change, { kind: 'task', name, ...(trash.isUnsaved && { unsaved: [name] }) }, [before]);
   if (data) awaitFirstBackups(change, before);
   putTask(change, before, undefined);
-  if (data) dropPins(change, before.spec.name);
-  if (data) discardVolumesOf(change, before.spec.name);
-  if (data) for (const set of dataSetsOf(change.state, before.spec.name)) deleteDataSet(change, set);
+  if (data) dropPins(change, name);
+  if (data) discardVolumesOf(change, name);
+  if (data) for (const set of dataSetsOf(change.state, name)) deleteDataSet(change, set);
   const reason = cause === undefined ? '' : endText(cause);
   putVerdict(change, {
     id: taskId,
@@ -296,7 +297,7 @@ export function taskRemove(change: Change, command: CommandOf<'task.remove'>, ca
     forgetAt: verdict?.forgetAt ?? change.at,
   });
   const how = `${data ? `, with its data${change.trash ? ', to the trash' : ''}` : ''}${reason && `: ${reason}`}`;
-  addEvent(change, 'task.removed', before.spec.name, `task ${before.spec.name} removed${how}`);
+  addEvent(change, 'task.removed', name, `task ${name} removed${how}`);
   return OK;
 }
 

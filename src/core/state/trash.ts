@@ -40,6 +40,8 @@ const TrashEntry = Closed({
   at: WallSchema,
   /** The stack kept its files and some of its data. */
   isPartial: Type.Optional(Type.Literal(true)),
+  /** The tasks whose last writes may be in none of its backups. */
+  unsaved: Type.Optional(Type.Array(Str(63))),
 });
 export type TrashEntry = Static<typeof TrashEntry>;
 
@@ -166,6 +168,9 @@ export function commitToTrash(
   const branch = { ...backup, index: change.index, reason: 'its task was removed before' };
   const added = isFinal ? { backups: [...record.backups, backup] } : { branches: [...record.branches, branch] };
   trashedData.put(change, key, { ...record, ...added });
+  const entry = trashEntries.get(change.state, entryIdOf(key));
+  const unsaved = entry?.unsaved?.filter((name) => !isFinal || name !== partsOfDataSet(set).taskName);
+  if (entry && unsaved) trashEntries.put(change, entryIdOf(key), { ...entry, unsaved });
   return OK;
 }
 

@@ -20,7 +20,7 @@ export const hasTrash = ({ driver }: ApiContext): boolean => clusterSupports(dri
 export async function stopForTrash(ctx: ApiContext, task: TaskRecord): Promise<string[]> {
   const warnings = await stopInOrder(ctx, task, false);
   if (task.spec.backup === undefined || isOffsiteOnly(task.spec)) return warnings;
-  const outcome = 'they stay on that machine, and reach the trash once it can back them up';
+  const outcome = 'they stay on that machine until it can back them up';
   for (const set of task.slots.map(({ slot }) => dataSetOf(task.spec.name, slot))) {
     const unsaved = await saveLastWrites(ctx, set, { outcome });
     if (activeVolume(ctx.driver.peer.state(), set) === undefined) warnings.push(...unsaved);
@@ -38,7 +38,8 @@ export function trashRefAt({ driver }: ApiContext, index: number): TrashRef | un
 export async function removeWithData(ctx: ApiContext, task: TaskRecord): Promise<RemovalView> {
   const isKept = hasTrash(ctx);
   const warnings = isKept && task.spec.backup !== undefined ? await stopForTrash(ctx, task) : [];
-  const command = { type: 'task.remove', taskId: task.id, data: true, ...(isKept && { trash: true }) } as const;
+  const toTrash = isKept && { trash: { isUnsaved: warnings.length > 0 } };
+  const command = { type: 'task.remove', taskId: task.id, data: true, ...toTrash } as const;
   const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, command);
   await untilApplied(ctx, change.index);
   const trash = trashRefAt(ctx, change.index);

@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { lostWithMachine, lostWithSpecs } from '#core/backup/history-loss.ts';
 import { machineAlerts } from '#features/monitoring/alerts/conditions.ts';
-import { dataSetOf } from '#model/backups.ts';
 import { nodeId, wallMs } from '#model/ids.ts';
 import type { BackupPolicy, TaskSpec } from '#model/task-spec.ts';
 import { admit, assign, commit, HOUR, init, POLICY, remove, START, story, submit, taken } from '../state/fixtures.ts';
@@ -61,7 +60,6 @@ describe('with a change of the task', () => {
     [{ backup: { ...policy, history: 'one-machine' } }, `all machines but one delete their copies of its ${all}`],
     [{ backup: { ...policy, history: 'offsite', keep: 1 } }, `in the cluster ends at the present ${all}`],
     [{ backup: undefined }, `with backup: off, its history ends at the present ${all}`],
-    [{ volumes: [volume('renamed')] }, 'the volume data is no longer backed up'],
   ])('%j is announced', (change, text) => {
     expect(history(FIVE).losses(change)).toEqual([expect.stringContaining(text)]);
   });
@@ -70,18 +68,12 @@ describe('with a change of the task', () => {
     [{}],
     [{ backup: { ...policy, keep: 9, copies: 3, everyMs: 500 } }],
     [{ backup: undefined, group: 'owner' }],
+    // A volume that is no longer mounted stays in the backups.
+    [{ volumes: [volume('renamed')] }],
   ])('%j costs nothing', (change) => expect(history(FIVE).losses(change)).toEqual([]));
 
   it('a lower keep that still has room for every backup costs nothing', () => {
     expect(history(FIVE.slice(0, 2)).losses({ backup: { ...policy, keep: 2 } })).toEqual([]);
-  });
-
-  it('a volume is not lost if it moves to another task, or has a manual backup', () => {
-    const { losses, before, run, state } = history(FIVE);
-    expect(losses({ volumes: [volume('other')] }, [{ ...before, name: 'web' }])).toEqual([]);
-    const set = dataSetOf('db', 0);
-    run({ type: 'backup.pin', set, root: state.dataSets.get(set)?.backups.at(-1)?.root as never });
-    expect(losses({ volumes: [volume('other')] })).toEqual([]);
   });
 
   it('a new task with the name of a removed one is warned, but not of the final backups of that one', () => {

@@ -113,10 +113,9 @@ describe('in another folder with the name of a stack', () => {
 
   it('commands leave the services alone that the file does not name', async () => {
     const all = await Promise.all(
-      ['stop', 'kill', 'restart', 'rm -sf'].map((words) => photos.compose('trial/photos', words)),
+      ['stop', 'kill', 'restart', 'rm -sf', 'down', 'down -v'].map((words) => photos.compose('trial/photos', words)),
     );
-    for (const ran of all)
-      expect(ran).toMatchObject({ code: 0, stderr: expect.stringContaining('does not name app, worker') });
+    for (const ran of all) expect(ran).toMatchObject({ code: 0, stderr: expect.stringMatching(OTHER) });
     const named = await Promise.all(
       ['stop app', 'scale app=1', 'down app'].map((words) => photos.compose('trial/photos', words)),
     );
@@ -124,11 +123,12 @@ describe('in another folder with the name of a stack', () => {
     expect(await wanted()).toEqual(['app running', 'worker running']);
   });
 
-  it('-p alone means the whole stack, and a file with some of its services means those', async () => {
+  it('-p alone means the whole stack, and so does a file that has dropped one of its services', async () => {
     await photos.compose('trial/photos', '-p photos stop');
+    expect(await wanted()).toEqual(['app stopped', 'worker stopped']);
     photos.write('part/photos', file('gallery:1', 'app'));
     await photos.compose('part/photos', 'start');
-    expect(await wanted()).toEqual(['app running', 'worker stopped']);
+    expect(await wanted()).toEqual(['app running', 'worker running']);
   });
 
   it('up, run and update ask at a terminal, but not in a clone', async () => {
@@ -146,7 +146,8 @@ describe('in another folder with the name of a stack', () => {
   });
 
   it('a script goes on, after a manual backup of the bind that it takes over; also if the stack is down', async () => {
-    expect(await photos.compose('real/photos', 'down')).toMatchObject({ code: 0 });
+    const down = await photos.compose('trial/photos', 'down -v --remove-orphans');
+    expect(down).toMatchObject({ code: 0, stderr: expect.stringMatching(/kept photos-data-\w+, which/) });
     const ran = await photos.compose('trial/photos', 'up -d');
     expect(ran.stderr).toMatch(new RegExp(`${OTHER}[^]*kept in manual backups`));
     expect((await cluster.cli(1, ['backup', 'ls', '--filter', 'pinned=true'])).stdout).toContain('photos-');

@@ -111,7 +111,8 @@ test('the writes of a machine that was off reach the trash, and not the next tas
   await cluster.kill(2);
   await until('node2 is dead', WAIT_MS, async () => (await cluster.node(1, 2))?.status === 'dead');
   const deleted = await ok('rm -fv app');
-  expect(deleted).toContain('reach the trash once it can back them up');
+  expect(deleted).toContain('until it can back them up');
+  expect(await ok('restore app --trash --dry-run')).toContain('may be in no backup');
   const before = await backupsInTrash();
   await cluster.call(1, 'POST', '/v1/tasks', sleeper('app', on('node1')));
   await cluster.untilRunning(1, 'app');
@@ -119,7 +120,7 @@ test('the writes of a machine that was off reach the trash, and not the next tas
   await cluster.restart(2);
   await until('its writes are in the trash', WAIT_MS, async () => (await backupsInTrash()) !== before);
   expect(existsSync(file(1))).toBe(false);
-  await follow(deleted);
+  expect(await follow(deleted)).not.toContain('may be in no backup');
   expect(readFileSync(file(2), 'utf8')).toBe('saved');
   expect(await ok('backup ls app')).not.toContain('branch');
 });

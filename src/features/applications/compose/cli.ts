@@ -108,7 +108,10 @@ function downCommand(compose: Command): void {
       '-y, --yes',
       'do not ask before -v deletes the data of binds and external volumes, or if the stack came from another file',
     )
-    .option('--remove-orphans', 'accepted for compatibility: orphans are always removed');
+    .option(
+      '--remove-orphans',
+      'orphans are always removed; this also takes down a stack that came from an unrelated file',
+    );
   clientAction(command, async (client, services: string[], flags: DownFlags) =>
     services.length === 0
       ? (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags)

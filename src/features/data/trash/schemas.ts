@@ -13,6 +13,7 @@ export const TrashView = Type.Object({
   backups: Type.Integer({ description: 'with branches' }),
   sizeBytes: Type.Number({ description: 'of the newest backups' }),
   replicatedVolumes: Type.Integer({ description: 'those whose copies are still on their machines' }),
+  unsaved: Names('the tasks whose last writes may be in none of its backups'),
   hasLiveFolders: Type.Boolean(),
   isPartial: Type.Boolean({ description: 'the stack kept its files and some of its data' }),
 });

@@ -105,6 +105,7 @@ function viewTrash(entry: Trashed): TrashView {
     backups: dataOf(entry).flatMap(backupsIn).length,
     sizeBytes: dataOf(entry).reduce((bytes, set) => bytes + (newestBackup(set)?.sizeBytes ?? 0), 0),
     replicatedVolumes: volumes.size,
+    unsaved: entry.unsaved ?? [],
     hasLiveFolders,
     isPartial: entry.isPartial === true,
   };

@@ -14,11 +14,13 @@ export function describeContents({ sizeBytes, backups, replicatedVolumes, dataSe
 
 /** What a restore does, in sentences. */
 export function describeRestore({ entry, replaces }: TrashRestore): string[] {
-  const { kind, name, tasks } = entry;
+  const { kind, name, tasks, unsaved } = entry;
+  const lacking = `The last writes of ${shortList(unsaved, 10)} may be in no backup. Unless it starts on them, they become a branch once their machine can back them up.`;
   return [
     tasks.length > 0
       ? `These tasks start again: ${shortList(tasks, 10)}.`
       : `The ${kind} ${name} did not run when it was deleted, so only its data comes back.`,
+    ...(unsaved.length > 0 ? [lacking] : []),
     ...(replaces.length > 0
       ? [`These go to the trash in its place, with their data: ${shortList(replaces, 10)}.`]
       : []),

@@ -2,9 +2,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { createState } from '#core/state/snapshot.ts';
 import { namedData } from '#features/applications/compose/cli/down-volumes.ts';
 import { localOptions } from '#features/applications/compose/cli/project.ts';
-import { fateOf } from '#features/applications/compose/service/named-data.ts';
+import { stacks } from '#features/applications/compose/model.ts';
+import { fateOf, selectNamedData } from '#features/applications/compose/service/named-data.ts';
 
 const FILE = `
 name: photos
@@ -46,4 +48,18 @@ it.each([
   ['unknown volumes, under another service', [], false, 'keep'],
 ])('a data set with %s', (_, parts, isTaskNamed, action) => {
   expect(fateOf(parts, ['a'], isTaskNamed).action).toBe(action);
+});
+
+it("keeps a removed task's data if no machine can list its volumes", async () => {
+  const state = createState();
+  state.tables.set(stacks.prefix, new Map([['photos', { dataOwners: ['photos-app'] }]]));
+  state.dataSets.set('photos-app.0' as never, { id: 'photos-app.0', backups: [{}], branches: [] } as never);
+  const named = { stack: 'photos', unsaved: [], volumes: ['photos_a'], tasks: ['photos-app'] };
+  const select = (partsIn: () => Promise<string[]>) => selectNamedData(state, { partsIn } as never, named);
+  expect(await select(async () => ['volume/photos_a'])).toBe('all');
+  expect(await select(() => Promise.reject(new Error('its holder is away')))).toEqual({
+    deleted: [],
+    kept: ['the data of photos-app'],
+    warnings: [expect.stringContaining('its holder is away')],
+  });
 });

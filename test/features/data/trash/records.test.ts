@@ -231,7 +231,7 @@ describe('a stack in the trash', () => {
 describe('a task in the trash', () => {
   it("comes back with its stack's secret and project files, even after the stack has deleted those", () => {
     const { state, run, task, roots, restore } = cluster();
-    const id = run({ type: 'task.remove', taskId: task('shop-db').id, data: true, trash: true });
+    const id = run({ type: 'task.remove', taskId: task('shop-db').id, data: true, trash: { isUnsaved: false } });
     run(
       removeStack.create(META, { name: 'shop', data: true }),
       removeSeeds.create(META, { prefix: seedPrefix('shop') }),
@@ -247,7 +247,7 @@ describe('a task in the trash', () => {
     const record = { name: 'own', sealed: Uint8Array.of(2), createdAt: 0 };
     run(createSecret.create(META, { kind: 'secret', record, replace: false }));
     run(submit('solo', { backup: POLICY, secrets: [{ source: 'own', env: 'KEY' }] }));
-    const id = run({ type: 'task.remove', taskId: task('solo').id, data: true, trash: true });
+    const id = run({ type: 'task.remove', taskId: task('solo').id, data: true, trash: { isUnsaved: false } });
     run(removeSecret.create(META, { kind: 'secret', name: 'own' }));
     expect(restore(id)).toMatchObject({ reason: expect.stringContaining('the secret own, which was removed') });
   });
@@ -255,7 +255,7 @@ describe('a task in the trash', () => {
   it('does not exist for a task without data', () => {
     const { state, run, task } = cluster();
     run(submit('plain'));
-    run({ type: 'task.remove', taskId: task('plain').id, data: true, trash: true });
+    run({ type: 'task.remove', taskId: task('plain').id, data: true, trash: { isUnsaved: false } });
     expect(trashContents(state)).toEqual([]);
   });
 });

@@ -6,7 +6,6 @@ import type { RemovalView } from '#features/applications/images/client.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import { imageOf } from '../translate/names.ts';
 import { fetchImages } from './images.ts';
-import { projectInFolder } from './other-file.ts';
 import { fetchAllServices, unlessInvalid } from './project.ts';
 
 const REFERENCES_PER_REQUEST = 256;
@@ -16,7 +15,7 @@ type ImagesToRemove = ReadonlyMap<string, string>;
 
 /**
  * Call before the services are removed. `local`: only images that were built under their default name. `named` empty: of all
- * services in the files, or without files of all that are deployed.
+ * services, deployed or only in the files.
  */
 export async function findImagesToRemove(
   client: ApiClient,
@@ -34,10 +33,9 @@ export async function findImagesToRemove(
   const declared = project
     ? [...project.services.keys()].map((service) => ({ service, image: imageOf(project, service), pinned: [] }))
     : [];
-  const inFile = projectInFolder(options)?.allServices;
   const references = new Map<string, string>();
   for (const { service, image, pinned } of [...deployed, ...declared]) {
-    if (named.length > 0 ? !named.includes(service) : inFile?.has(service) === false) continue;
+    if (named.length > 0 && !named.includes(service)) continue;
     if (mode === 'local' && image !== `${stack}-${service}`.toLowerCase()) continue;
     for (const reference of [normalizeImage(image), ...pinned]) references.set(reference, normalizeImage(image));
   }

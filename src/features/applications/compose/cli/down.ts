@@ -17,13 +17,14 @@ import { fetchAdoption } from './adoption.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
 import { keptByDocker, namedData } from './down-volumes.ts';
 import { withImportedBinds } from './import-binds.ts';
-import { confirmOtherFile, projectInFolder } from './other-file.ts';
+import { confirmOtherFile, describeOtherFile, projectInFolder, wholeStackHint } from './other-file.ts';
 import { stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
 
 export interface DownFlags {
   readonly volumes?: boolean;
   readonly yes?: boolean;
+  readonly removeOrphans?: boolean;
   readonly rmi?: 'local' | 'all';
   readonly timeout?: number;
 }
@@ -31,14 +32,17 @@ export interface DownFlags {
 export async function down(
   client: ApiClient,
   options: LoadOptions,
-  { volumes = false, timeout, yes, rmi }: DownFlags,
+  { volumes = false, timeout, yes, rmi, removeOrphans }: DownFlags,
 ): Promise<void> {
   const name = findProjectName(options);
-  const isOther = await confirmOtherFile(client, projectInFolder(options), { yes: yes === true });
+  const project = projectInFolder(options);
+  const problem = project && !removeOrphans && (await describeOtherFile(client, project));
+  if (problem) return printWarnings([`nothing is removed: ${problem}; ${wholeStackHint(name)}`]);
+  const isOther = removeOrphans === true && (await confirmOtherFile(client, project, { yes: yes === true }));
   // Its binds and anonymous volumes may have the same names as those of the stack.
   const named = volumes ? (isOther ? { volumes: [], tasks: [] } : await namedData(client, options)) : undefined;
   if (volumes && !yes) await confirmBinds(client, name, options, named);
-  const images = rmi && (await findImagesToRemove(client, options, rmi, []));
+  const images = rmi && !isOther && (await findImagesToRemove(client, options, rmi, []));
   note(`stopping ${name}`);
   const change = await whileElecting(() => remove(client, name, named ?? volumes, timeout));
   const { tasks, warnings = [], trash, kept } = change;

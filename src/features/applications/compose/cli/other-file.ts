@@ -89,9 +89,11 @@ export async function guardOtherStack(
   );
 }
 
+export const wholeStackHint = (name: string): string => `to act on that stack, use task-org compose -p ${name}`;
+
 /**
- * The services that a command such as `stop` acts on: as in Docker, only those of the file. An empty list means all, and undefined
- * none. A service that the file has dropped can still be named, but not one of an unrelated stack.
+ * The services that a command such as `stop` acts on. An empty list means all, and undefined none. With a file that is unrelated to
+ * the stack, they are only those that the file has, as in Docker. Any other file also acts on the services that it has dropped.
  */
 export async function servicesOfFile(
   client: ApiClient,
@@ -99,17 +101,13 @@ export async function servicesOfFile(
   named: readonly string[],
 ): Promise<readonly string[] | undefined> {
   const project = projectInFolder(options);
-  if (project === undefined) return named;
-  const hint = `to act on the whole stack, use task-org compose -p ${project.name}`;
-  if (named.length > 0) {
-    const unknown = named.find((service) => !project.allServices.has(service));
-    const problem = unknown && (await describeOtherFile(client, project));
-    if (problem) throw new TaskOrgError('not_found', `this file has no service ${unknown}: ${problem}`, { hint });
-    return named;
-  }
+  const unknown = named.find((service) => !project?.allServices.has(service));
+  const problem = project && (named.length === 0 || unknown) && (await describeOtherFile(client, project));
+  if (!project || !problem) return named;
+  const hint = wholeStackHint(project.name);
+  if (unknown) throw new TaskOrgError('not_found', `this file has no service ${unknown}: ${problem}`, { hint });
+  printWarnings([`${problem}; ${hint}`]);
   const deployed = (await fetchAllServices(client, project.name)).map(({ service }) => service);
   const own = deployed.filter((service) => project.allServices.has(service));
-  if (own.length === deployed.length) return [];
-  printWarnings([`this file does not name ${deployed.filter((one) => !own.includes(one)).join(', ')}; ${hint}`]);
   return own.length > 0 ? own : undefined;
 }

@@ -101,7 +101,10 @@ function killCommand(compose: Command): void {
     .command('kill [service...]')
     .description('kill running services and leave them stopped, or send them another signal')
     .option('-s, --signal <signal>', 'such as HUP', 'SIGKILL')
-    .option('--remove-orphans', 'also services that are not in the file');
+    .option(
+      '--remove-orphans',
+      'orphans are always included; this also kills a stack that came from an unrelated file',
+    );
   type Flags = { signal: string; removeOrphans?: boolean };
   clientAction(command, async (client, named: string[], { signal, removeOrphans }: Flags) => {
     const services = removeOrphans ? named : await inFile(client, compose, named);

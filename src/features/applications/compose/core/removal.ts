@@ -34,7 +34,11 @@ const RemoveBody = Closed({
   data: Type.Boolean(),
   /** Since version 14: what is deleted goes to the trash. With `data`, so do the project files. Without it, only `sets` are deleted. */
   trash: Type.Optional(
-    Closed({ seedPrefix: SeedPrefix, sets: Type.Array(DeletedSet, { maxItems: LIMITS.replicasPerTask }) }),
+    Closed({
+      seedPrefix: SeedPrefix,
+      sets: Type.Array(DeletedSet, { maxItems: LIMITS.replicasPerTask }),
+      unsaved: Type.Optional(Type.Array(StackName, { maxItems: STACK_LIMITS.services })),
+    }),
   ),
 });
 export type RemoveBody = Static<typeof RemoveBody>;
@@ -63,7 +67,8 @@ export const removeStack = defineCommand({
     const outdated = trash?.sets.find((one) => isOutdated(state, one));
     if (outdated !== undefined) return refused('stale', `${outdated.set} has changed meanwhile; try again`);
     const exists = record !== undefined || tasks.length > 0 || revisionsOf(state, name).length > 0;
-    if (trash !== undefined && exists && (data || trash.sets.length > 0)) openEntry(change, name, data, tasks);
+    if (trash !== undefined && exists && (data || trash.sets.length > 0))
+      openEntry(change, { name, data, trash }, tasks);
     if (data) adoptions.delete(change, name);
     // A restore from the trash continues that revision.
     if (change.trash === undefined) closeRevision(change, name);
@@ -89,13 +94,18 @@ export const removeStack = defineCommand({
 const isOutdated = (state: ClusterState, { set, rest }: DeletedSet): boolean =>
   rest !== undefined && (rest.parent !== newestBackup(state.dataSets.get(set))?.root || hasUnsavedWrites(state, set));
 
-function openEntry(change: Change, name: string, isWhole: boolean, tasks: readonly TaskRecord[]): void {
+function openEntry(change: Change, { name, data, trash }: Required<RemoveBody>, tasks: readonly TaskRecord[]): void {
   const { state } = change;
   const [record, adoption] = [stacks.get(state, name), adoptions.get(state, name)];
   // The removal ends an adoption that is under way, and Docker keeps the present data.
   if (adoption?.phase === 'copying' || adoption?.phase === 'starting')
     adoptions.put(change, name, { ...adoption, phase: 'failed', attempt: '' });
-  const entry = { kind: 'stack', name, ...(!isWhole && { isPartial: true as const }) } as const;
+  const entry = {
+    kind: 'stack',
+    name,
+    ...(!data && { isPartial: true as const }),
+    ...(trash.unsaved && { unsaved: trash.unsaved }),
+  } as const;
   openTrash(change, entry, whyNotRunnable(state, name) === undefined ? tasks : []);
   if (record !== undefined) change.trash?.keep(stacks.prefix, name, record);
 }

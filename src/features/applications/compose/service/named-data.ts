@@ -64,7 +64,15 @@ export async function selectNamedData(
     const spec = taskNamed(state, taskName)?.spec;
     const backup = newestBackup(state.dataSets.get(set));
     const signal = AbortSignal.timeout(READ_INDEX_MS);
-    const stored = await transfers.partsIn(backup, signal).catch(() => []);
+    const stored = await transfers.partsIn(backup, signal).catch((error: unknown) => {
+      warnings.push(
+        `no data of ${taskName} was deleted: its volumes could not be listed: ${toTaskOrgError(error).message}`,
+      );
+    });
+    if (stored === undefined) {
+      kept.push(`the data of ${taskName}`);
+      continue;
+    }
     const declared = spec === undefined ? [] : ownDataVolumes(spec).map(({ name }) => `volume/${name}`);
     const copied = spec?.volumes.filter(isReproducible).map(({ name }) => `volume/${name}`) ?? [];
     const parts = [...new Set([...stored, ...declared])].filter((part) => !copied.includes(part));

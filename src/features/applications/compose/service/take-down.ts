@@ -53,7 +53,8 @@ export async function takeDown(
   warnings.push(...(some?.warnings ?? []));
   if (sets.length > 0 && !hasTrash(api))
     warnings.push('no data was deleted: deleting only a part of it needs this release on every machine');
-  const trash = chosen !== false && hasTrash(api) && { trash: { seedPrefix: seedPrefix(name), sets } };
+  const trash = chosen !== false &&
+    hasTrash(api) && { trash: { seedPrefix: seedPrefix(name), sets, ...(unsaved.length > 0 && { unsaved }) } };
   const { index } = await proposeCommand(api, `stack ${name}`, removeStack, { name, data: chosen === 'all', ...trash });
   await untilApplied(api, index);
   // A client repeats the request if the first answer was lost.
