@@ -32,6 +32,7 @@ export class Application implements ContainerListener {
     const initial = (dir: string): string[] => Object.values(readEntries(dir)).flat();
     this.mounts.set('/data', new MountModel([]));
     this.mounts.set('/files', new MountModel(initial(project.files), shape.files === 'library'));
+    if (shape.hasSecondVolume) this.mounts.set('/more', new MountModel([]));
     if (shape.hasHostPath) this.mounts.set('/host', new MountModel(initial(project.hostPath)));
     if (shape.hasWorker) this.mounts.set('/jobs', new MountModel([]));
   }

@@ -1,11 +1,12 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Cluster } from './cluster.ts';
-import { obstructBackups } from './files.ts';
+import { Deletions } from './deletions.ts';
 import { formatSequence, type Report, type SequenceReport, Tally } from './report.ts';
-import { planOf, type Step } from './schedule.ts';
+import { isDeletion, type Plan, planOf } from './schedule.ts';
 import { Session, Violation } from './session.ts';
 import { Steps } from './steps.ts';
+import { emptyTrash } from './trash.ts';
 
 export interface CommandsOptions {
   readonly seeds: readonly string[];
@@ -19,31 +20,21 @@ export interface CommandsOptions {
   readonly onSequence?: (sequence: SequenceReport) => void;
 }
 
-async function playSteps(session: Session, [first, ...others]: readonly Step[]): Promise<void> {
+async function playSteps(session: Session, [first, ...others]: Plan['steps']): Promise<void> {
   const steps = new Steps(session);
-  let obstruction: { readonly remove: () => void; stepsLeft: number } | undefined;
-  const repairBackups = (): void => {
-    if (obstruction === undefined) return;
-    obstruction.remove();
-    obstruction = undefined;
-    session.areBackupsFailing = false;
-    session.log('** backups work again');
-  };
+  const deletions = new Deletions(session, steps);
+  /** Backups fail during this many more steps. */
+  let stepsLeft = 0;
   try {
-    if (first) await steps.first(first);
+    if (first && !isDeletion(first)) await steps.first(first);
     for (const step of others) {
-      const container = session.application.containers.get('/data');
-      if (step.fault?.kind === 'failing-backups' && obstruction === undefined && container?.status === 'running') {
-        obstruction = { remove: obstructBackups(container.directory('/data')), stepsLeft: step.fault.steps };
-        session.areBackupsFailing = true;
-        session.log('** backups fail from now on');
-        await session.application.write(container);
-      }
-      await steps.play(step);
-      if (obstruction !== undefined && --obstruction.stepsLeft === 0) repairBackups();
+      if (isDeletion(step)) await deletions.prepare(step);
+      if (step.fault?.kind === 'failing-backups' && (await session.obstructBackups())) stepsLeft = step.fault.steps;
+      await (isDeletion(step) ? deletions.play(step) : steps.play(step));
+      if (--stepsLeft === 0) session.repairBackups();
     }
   } finally {
-    repairBackups();
+    session.repairBackups();
   }
   await steps.last();
   await session.checkKept();
@@ -77,7 +68,10 @@ async function playSequence(
   };
   // This keeps the cluster small. A project that stays does no harm.
   await cluster.whole;
-  await session.execute(['compose', '-p', name, 'down', '-v', '--yes']).catch(() => {});
+  await session
+    .execute({ args: ['compose', '-p', name, 'down', '-v', '--yes'], cwd: session.project.dir })
+    .then(() => emptyTrash(session))
+    .catch(() => {});
   return report;
 }
 

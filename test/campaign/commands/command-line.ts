@@ -2,6 +2,7 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { fixturePath } from '#test/fixtures/failing-file.ts';
+import { UnixHttp } from '#test/fixtures/unix-http.ts';
 
 export interface Invocation {
   readonly args: readonly string[];
@@ -18,6 +19,23 @@ export interface Result {
   readonly code: number | null;
   /** Standard output and error, interleaved. */
   readonly output: string;
+}
+
+/** Sends a request as the page or a program does, and gives it an exit code. The signal closes its connection. */
+export async function sendRequest(
+  socketPath: string,
+  [method = '', path = '']: readonly string[],
+  signal: AbortSignal,
+): Promise<Result> {
+  const http = new UnixHttp(socketPath);
+  try {
+    const { status, body } = await http.request(method, path, { signal, timeoutMs: 600_000 });
+    return { code: status < 400 ? 0 : 1, output: `${status} ${body}` };
+  } catch (error) {
+    return { code: signal.aborted ? null : 1, output: String(error) };
+  } finally {
+    http.close();
+  }
 }
 
 /** Runs a build's `task-org.js` without a terminal, in processes that are reused: a start costs several times as much as a command. */

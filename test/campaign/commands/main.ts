@@ -14,7 +14,8 @@ const USAGE = `usage: npm run campaign -- commands [options]
 
   --sequences N   default ${DEFAULTS.sequences}; from ${SEQUENCES_FOR_ALL_KINDS} on, every kind of command and fault must occur
   --seed TEXT     the sequences get the seeds TEXT/1, TEXT/2 and so on (default: a new one, printed)
-  --seed TEXT/N   instead: only that sequence, with its transcript; takes a list with commas
+  --seed TEXT/N   instead: only that sequence, with its transcript; takes a list with commas.
+                  TEXT/N+none has no deleting command, and TEXT/N+down-v little else than that one
   --dist DIR      the build under test (default: this one)
   --parallel N    sequences at a time (default ${DEFAULTS.parallel})
   --logs DIR      write the peers' logs and all transcripts there

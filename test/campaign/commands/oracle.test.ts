@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { MountModel, type Reading } from './oracle.ts';
-import { FAULTS, planOf, STEPS } from './schedule.ts';
+import { DELETIONS, FAULTS, planOf, STEPS } from './schedule.ts';
 
 const database = (...log: string[]): Reading => ({ log, written: log, loose: [] });
 const photos = (...loose: string[]): Reading => ({ log: [], written: [], loose });
@@ -58,6 +58,15 @@ test('a library may gain photos, and lose none', () => {
 test('a seed fixes its sequence, and a hundred seeds have every command and fault', () => {
   expect(planOf('a/1')).toEqual(planOf('a/1'));
   const steps = Array.from({ length: 100 }, (_, i) => planOf(`a/${i + 1}`).steps).flat();
-  expect(new Set(steps.map(({ kind }) => kind))).toEqual(new Set(STEPS));
+  expect(new Set(steps.map(({ kind }) => kind))).toEqual(new Set([...STEPS, ...DELETIONS]));
   expect(new Set(steps.flatMap(({ fault }) => fault?.kind ?? []))).toEqual(new Set(FAULTS));
+});
+
+test('a seed can leave the deletions out, or ask for one', () => {
+  const kinds = (seed: string): string[] => planOf(seed).steps.map(({ kind }) => kind);
+  const ordinary = kinds('a/1+none');
+  expect(STEPS).toEqual(expect.arrayContaining(ordinary));
+  expect(kinds('a/1').slice(0, ordinary.length)).toEqual(ordinary);
+  expect(kinds('a/1+rm-fv')).toEqual([ordinary[0], 'rm-fv']);
+  expect(() => planOf('a/1+rm')).toThrow('rm is not none or one of down-v');
 });

@@ -38,6 +38,11 @@ export class Project {
     return join(this.dir, this.copy, this.name);
   }
 
+  /** The name under which it runs for a while. */
+  get otherName(): string {
+    return this.name.replace('shop', 'store');
+  }
+
   get files(): string {
     return join(this.folder, 'files');
   }
@@ -76,12 +81,35 @@ export class Project {
   }
 
   writeComposeFile(): void {
-    const { hasWorker, hasHostPath, backupEvery, node } = this.#shape;
+    const { hasWorker, isWorkerVolumeAnonymous, hasSecondVolume, hasHostPath } = this.#shape;
+    this.#write(this.folder, {
+      [this.service]: [
+        'data:/data',
+        './files:/files',
+        ...(hasSecondVolume ? ['more:/more'] : []),
+        ...(hasHostPath ? [`${this.hostPath}:/host`] : []),
+      ],
+      ...(hasWorker && { worker: [isWorkerVolumeAnonymous ? '/jobs' : 'jobs:/jobs'] }),
+    });
+  }
+
+  /** Returns another folder of the same name, whose file has one service with one volume. */
+  writeOtherFolder(service: string, volume: string): string {
+    const folder = join(this.dir, 'other', this.name);
+    mkdirSync(folder, { recursive: true });
+    this.#write(folder, { [service]: [`${volume}:/${volume}`] });
+    return folder;
+  }
+
+  #write(folder: string, mountsByService: Readonly<Record<string, readonly string[]>>): void {
+    const { hasHostPath, backupEvery, node } = this.#shape;
     const service = (volumes: readonly string[]) => ({
       ...{ image: IMAGE, network_mode: 'none', restart: 'always', stop_grace_period: '60s', volumes },
       environment: { VERSION: String(this.version) },
       ...(hasHostPath && { deploy: { placement: { constraints: [`node.hostname==node${node}`] } } }),
     });
+    const services = Object.entries(mountsByService);
+    const volumes = services.flatMap(([, mounts]) => mounts.flatMap((mount) => /^\w+(?=:)/.exec(mount) ?? []));
     const file = {
       // A failover may lose writes by design, so a service waits for its killed peer.
       'x-task-org': {
@@ -89,16 +117,9 @@ export class Project {
         onNodeLoss: 'wait',
         ...(this.isGrouped && { group: 'all' }),
       },
-      services: {
-        [this.serviceName(this.service)]: service([
-          'data:/data',
-          './files:/files',
-          ...(hasHostPath ? [`${this.hostPath}:/host`] : []),
-        ]),
-        ...(hasWorker && { [this.serviceName('worker')]: service(['jobs:/jobs']) }),
-      },
-      volumes: { data: {}, ...(hasWorker && { jobs: {} }) },
+      services: Object.fromEntries(services.map(([name, mounts]) => [this.serviceName(name), service(mounts)])),
+      volumes: Object.fromEntries(volumes.map((name) => [name, {}])),
     };
-    writeFileSync(join(this.folder, 'compose.yaml'), JSON.stringify(file));
+    writeFileSync(join(folder, 'compose.yaml'), JSON.stringify(file));
   }
 }

@@ -1,5 +1,5 @@
 import { formatTable } from '#terminal/table.ts';
-import { FAULTS, STEPS } from './schedule.ts';
+import { DELETIONS, FAULTS, STEPS } from './schedule.ts';
 
 const OUTCOMES = ['ok', 'failed', 'killed'] as const;
 type Outcome = (typeof OUTCOMES)[number];
@@ -39,12 +39,12 @@ export interface Report {
   readonly unsupported: readonly string[];
 }
 
-const CHECKS = ['undo', 'replaced data found'];
+const CHECKS = ['undo', 'replaced data found', 'up-empty', 'bring-back', 'restore-history'];
 
 /** A command must have succeeded at least once, and a fault must have happened. */
 export function neverRan({ tally: { rows } }: Report): string[] {
   return [
-    ...[...STEPS, ...CHECKS].filter((name) => !rows.get(name)?.ok),
+    ...[...STEPS, ...DELETIONS, ...CHECKS].filter((name) => !rows.get(name)?.ok),
     ...FAULTS.filter((name) => (name === 'kill-command' ? !rows.get(name)?.killed : !rows.has(name))),
   ];
 }
@@ -54,7 +54,7 @@ export const formatSequence = ({ seed, transcript }: Pick<SequenceReport, 'seed'
 
 export function formatReport(report: Report, needsAll: boolean): string {
   const { sequences, tally, peerKills, seconds, unsupported } = report;
-  const rows = [...STEPS, ...CHECKS, ...FAULTS].map((name) => [
+  const rows = [...STEPS, ...DELETIONS, ...CHECKS, ...FAULTS].map((name) => [
     name,
     ...OUTCOMES.map((outcome) => String(tally.rows.get(name)?.[outcome] ?? 0)),
   ]);

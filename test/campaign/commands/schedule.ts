@@ -8,8 +8,23 @@ export const STEPS = [
   ...['volume-cp', 'backup', 'restore-task', 'restore-stack', 'rollback', 'rollback-with-data'],
   ...['import-volumes', 'replace-volumes', 'import-docker', 'import-binds'],
 ] as const;
+export const DELETIONS = [
+  ...['down-v', 'down-v-by-name', 'down-v-one-volume', 'rm-fv', 'compose-rm-v', 'api-delete'],
+  ...[
+    'down-v-other-folder',
+    'down-other-folder',
+    'rm-other-folder',
+    'up-other-folder',
+    'down-service',
+    'rm-f',
+    'page-remove',
+    'keep-one',
+  ],
+  ...['volume-rm', 'backup-rm', 'volume-discard'],
+] as const;
 export const FAULTS = ['failing-backups', 'kill-command', 'kill-agent', 'kill-peer'] as const;
 export type StepKind = (typeof STEPS)[number];
+export type DeletionKind = (typeof DELETIONS)[number];
 export type FaultKind = (typeof FAULTS)[number];
 
 export interface Shape {
@@ -17,6 +32,9 @@ export interface Shape {
   readonly files: 'database' | 'library';
   /** A second service, with a volume of its own. */
   readonly hasWorker: boolean;
+  readonly isWorkerVolumeAnonymous?: boolean;
+  /** The main service has the named volume `more` too. */
+  readonly hasSecondVolume?: boolean;
   readonly hasHostPath: boolean;
   /** The local engine has the project's volume, from its time under Docker. */
   readonly hasDockerVolume: boolean;
@@ -47,12 +65,29 @@ export interface Step {
   readonly choice: number;
 }
 
-export interface Plan {
-  readonly shape: Shape;
-  readonly steps: readonly Step[];
+type State = 'running' | 'stopped' | 'down';
+
+export interface Deletion {
+  readonly kind: DeletionKind;
+  readonly fault?: Fault;
+  /** The state of the project when the command is typed. */
+  readonly from: State;
+  /**
+   * When data comes back from the trash: at once, or after an `up` on empty volumes. With `twice`, the writes of that `up` are then
+   * brought back too, and the first data once more.
+   */
+  readonly returns: 'at-once' | 'after-up' | 'twice';
+  /** A kill meets the command that brings the data back, instead of the one that deletes it. */
+  readonly isReturnKilled: boolean;
+  readonly choice: number;
 }
 
-type State = 'running' | 'stopped' | 'down';
+export interface Plan {
+  readonly shape: Shape;
+  readonly steps: readonly (Step | Deletion)[];
+}
+
+export const isDeletion = (step: Step | Deletion): step is Deletion => 'returns' in step;
 
 const DEPLOYING: readonly StepKind[] = [
   ...([
@@ -68,6 +103,8 @@ const DEPLOYING: readonly StepKind[] = [
   ...(['rename-service', 'rename-project', 'regroup', 'import-volumes', 'replace-volumes', 'import-binds'] as const),
 ];
 const STARTING: readonly StepKind[] = [...DEPLOYING, 'start', 'restart', 'restart-cleaned', 'volume-cp'];
+/** These need what the cluster remembers of the project besides its data. */
+const AFTER_DELETIONS: readonly StepKind[] = ['up', 'up-edited', 'up-clone', 'up-older', 'rename-service', 'restart'];
 /** The others have the weight 1. A step that needs a certain project or state gets more, so that it is not rare. */
 const WEIGHTS: Partial<Record<StepKind, number>> = {
   ...{ down: 2, stop: 2, start: 6, 'rename-service': 2, 'volume-cp': 2, 'restore-task': 2, 'restore-stack': 2 },
@@ -106,9 +143,8 @@ function hasRevisions(steps: readonly Step[]): boolean {
   return later.some(({ kind }) => ['up', 'up-edited', 'import-binds'].includes(kind));
 }
 
-function stepOf(rng: Rng, kind: StepKind): Step {
-  const step = { kind, isUndone: rng.next() < 0.5, choice: rng.int(0, 999) };
-  if (rng.next() > 0.3) return step;
+function faultOf(rng: Rng, share: number): { readonly fault?: Fault } {
+  if (rng.next() > share) return {};
   const fault: Fault = {
     kind: pick(rng, [...FAULTS, 'failing-backups', 'kill-command']),
     moment: pick(rng, ['start', 'stopping', 'stopped', 'stopped']),
@@ -116,10 +152,26 @@ function stepOf(rng: Rng, kind: StepKind): Step {
     victim: pick(rng, [1, 2, 'master']),
     steps: rng.int(1, 2),
   };
-  return { ...step, fault };
+  return { fault };
 }
 
-export function planOf(seed: string): Plan {
+function stepOf(rng: Rng, kind: StepKind): Step {
+  return { kind, isUndone: rng.next() < 0.5, choice: rng.int(0, 999), ...faultOf(rng, 0.3) };
+}
+
+function deletionOf(rng: Rng, kind: DeletionKind): Deletion {
+  const from = pick<State>(rng, ['running', 'running', 'running', 'stopped', 'down']);
+  return {
+    kind,
+    from: from === 'down' && !kind.startsWith('down-v') ? 'running' : from,
+    returns: pick(rng, ['at-once', 'at-once', 'after-up', 'after-up', 'twice']),
+    isReturnKilled: rng.next() < 0.3,
+    choice: rng.int(0, 999),
+    ...faultOf(rng, 0.4),
+  };
+}
+
+function withoutDeletions(seed: string): Plan {
   const rng = createRng(seed);
   const shape: Shape = {
     files: pick(rng, ['database', 'library']),
@@ -151,4 +203,33 @@ export function planOf(seed: string): Plan {
     else if (STARTING.includes(kind)) state = 'running';
   }
   return { shape, steps };
+}
+
+/**
+ * The deletions come last, and have their own random numbers. `SEED+none` is the same sequence without them, and
+ * `SEED+KIND` has only the first step and that deletion.
+ */
+export function planOf(fullSeed: string): Plan {
+  const [seed = '', only] = fullSeed.split('+');
+  const { shape, steps } = withoutDeletions(seed);
+  if (only === 'none') return { shape, steps };
+  const named = DELETIONS.find((kind) => kind === only);
+  if (only !== undefined && named === undefined)
+    throw new Error(`--seed: ${only} is not none or one of ${DELETIONS.join(', ')}`);
+  const rng = createRng(`${seed} deletions`);
+  const kinds = named
+    ? [named]
+    : Array.from({ length: rng.int(1, 2) }, () => pick<DeletionKind>(rng, [...DELETIONS, 'down-v']));
+  const deletions = kinds.map((kind) => deletionOf(rng, kind));
+  return {
+    shape: {
+      ...shape,
+      ...(kinds.includes('volume-rm') && { hasWorker: true }),
+      ...(kinds.includes('compose-rm-v') && { hasWorker: true, isWorkerVolumeAnonymous: true }),
+      ...(kinds.includes('down-v-one-volume') && { hasSecondVolume: true }),
+    },
+    steps: named
+      ? [...steps.slice(0, 1), ...deletions]
+      : [...steps, ...deletions, stepOf(rng, pick(rng, AFTER_DELETIONS))],
+  };
 }

@@ -1,14 +1,23 @@
-import { dirname } from 'node:path';
+import { dirname, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import type { TaskView } from '#services/api/schemas.ts';
+import type { BackupView } from '#services/api/schemas-data.ts';
 import { Application, taskOf } from './application.ts';
 import type { Cluster, Kill } from './cluster.ts';
-import type { Result } from './command-line.ts';
-import { readAll } from './files.ts';
+import { type Result, sendRequest } from './command-line.ts';
+import { obstructBackups, readAll } from './files.ts';
 import { lastingBackups, readBackup } from './kept-data.ts';
-import { type Change, type Effect, entriesOf, type Reading, type Replaced, type Verdict } from './oracle.ts';
+import {
+  type Change,
+  type Effect,
+  type Entries,
+  entriesOf,
+  type Reading,
+  type Replaced,
+  type Verdict,
+} from './oracle.ts';
 import { Project } from './project.ts';
 import type { Finding, Tally } from './report.ts';
 import type { Fault, Shape } from './schedule.ts';
@@ -20,10 +29,19 @@ const KEPT_MS = 45_000;
 /** A peer may still be working on a command that was interrupted. */
 const AFTER_INTERRUPTION_MS = 1_500;
 
-export interface Command {
+export interface Input {
+  readonly args: readonly string[];
+  /** Instead of the project's folder. */
+  readonly cwd?: string;
+  /** `args` are the method and the path of a request to the API. */
+  readonly isRequest?: boolean;
+  /** Its output stays out of the transcript if it succeeds. */
+  readonly isQuiet?: boolean;
+}
+
+export interface Command extends Input {
   /** For the report. */
   readonly name: string;
-  readonly args: readonly string[];
   /** Whether the services run after it, if it succeeds. Without it they stay as they are. */
   readonly runs?: boolean;
   /** By mount: what it must have done if it succeeds, to all of these mounts or to none. */
@@ -37,7 +55,7 @@ interface Replacement extends Replaced {
   readonly mount: string;
   /** Where it was found, such as the id of a backup. */
   keptIn?: string | undefined;
-  /** A later command has brought it back. */
+  /** A later command has brought it back, or has deleted it by name. */
   isBack?: boolean;
 }
 
@@ -57,10 +75,15 @@ export class Session {
   readonly replacements: Replacement[] = [];
   /** Undefined after a command that would have changed it has failed. */
   shouldRun: boolean | undefined = false;
-  areBackupsFailing = false;
+  /**
+   * Set while data may be in the trash, where no listing of backups shows it. `former` collects what the mounts held before they
+   * were replaced, and the deletion has to bring that back.
+   */
+  deletion: { readonly name: string; readonly former: Map<string, Entries> } | undefined;
   /** How many writes had been sent when the last command ended. */
   writesAtEnd = 0;
   #command = '';
+  #removeObstruction: (() => void) | undefined;
   #isViolated = false;
   /** The changes of commands that have ended without an interruption. They lapse once the services run. */
   #lapsing: Change[] = [];
@@ -79,13 +102,42 @@ export class Session {
     });
   }
 
+  get areBackupsFailing(): boolean {
+    return this.#removeObstruction !== undefined;
+  }
+
+  /** Returns false if they fail already, or the main service does not run. */
+  async obstructBackups(): Promise<boolean> {
+    const container = this.application.containers.get('/data');
+    if (this.areBackupsFailing || container?.status !== 'running') return false;
+    this.#removeObstruction = obstructBackups(container.directory('/data'));
+    this.log('** backups fail from now on');
+    await this.application.write(container);
+    return true;
+  }
+
+  repairBackups(): void {
+    if (this.#removeObstruction === undefined) return;
+    this.#removeObstruction();
+    this.#removeObstruction = undefined;
+    this.log('** backups work again');
+  }
+
+  lastingBackups(): Promise<BackupView[]> {
+    return this.#ask(() => lastingBackups(this.client, this.project.name));
+  }
+
+  async hasTask(task: string): Promise<boolean> {
+    return (await this.#view(task)) !== undefined;
+  }
+
   log(line: string): void {
     this.transcript.push(`${((performance.now() - this.#startedAt) / 1000).toFixed(2).padStart(7)} ${line}`);
   }
 
   report(kind: Finding['kind'], detail: string): void {
     this.log(`!! ${kind}: ${detail}`);
-    this.findings.push({ kind, detail, command: this.#command });
+    this.findings.push({ kind, detail, command: this.deletion?.name ?? this.#command });
   }
 
   fail(kind: Finding['kind'], detail: string): never {
@@ -94,7 +146,7 @@ export class Session {
   }
 
   /** Runs a command that may fail, and checks what it leaves. */
-  async run({ name, args, runs, must = new Map(), may = new Map(), fault }: Command): Promise<Result> {
+  async run({ name, runs, must = new Map(), may = new Map(), fault, ...input }: Command): Promise<Result> {
     await this.cluster.whole;
     this.#command = name;
     const allow = (effects: ReadonlyMap<string, Effect>): Change[] =>
@@ -102,7 +154,7 @@ export class Session {
     const [due, allowed] = [allow(must), allow(may)];
     this.#atomic.push(due);
     const killsBefore = this.cluster.kills.length;
-    const result = await this.#runWithFault(args, fault);
+    const result = await this.#runWithFault(input, fault);
     const kills = this.cluster.kills.slice(killsBefore);
     for (const kill of kills) this.log(`** ${this.#describe(kill)}`);
     const isInterrupted = result.code === null || kills.length > 0;
@@ -122,23 +174,28 @@ export class Session {
   }
 
   /** Runs a command without judging it. */
-  async execute(args: readonly string[], signal?: AbortSignal): Promise<Result> {
+  async execute({ args, cwd = this.project.folder, isRequest, isQuiet }: Input, kill?: AbortSignal): Promise<Result> {
     const { cluster, project, shape } = this;
-    this.log(`${project.copy}$ task-org ${args.join(' ')}`);
+    this.log(`${isRequest ? 'API:' : `${dirname(relative(project.dir, cwd))}$ task-org`} ${args.join(' ')}`);
     const timeout = AbortSignal.timeout(COMMAND_MS);
-    const result = await cluster.commandLine.run({
+    const signal = kill ? AbortSignal.any([kill, timeout]) : timeout;
+    const invocation = {
       args,
       // A process that once waited too long for the engine does not ask it again, which the first `up` has to.
       isFresh: shape.hasDockerVolume && this.application.containers.size === 0 && !args.includes('--import-volumes'),
-      cwd: project.folder,
+      cwd,
       env: {
         TASKORG_DATA_DIR: cluster.peers.dataDir(shape.node),
         DOCKER_HOST: `unix://${cluster.engines.get(shape.node)?.socketPath}`,
       },
-      signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
-    });
+      signal,
+    };
+    const result = await (isRequest
+      ? sendRequest(cluster.peers.fleet.socketPath(shape.node), args, signal)
+      : cluster.commandLine.run(invocation));
     this.writesAtEnd = this.application.writes.sent;
-    for (const line of result.output.split('\n').filter(Boolean)) this.log(`  | ${line}`);
+    if (!isQuiet || result.code !== 0)
+      for (const line of result.output.split('\n').filter(Boolean)) this.log(`  | ${line}`);
     this.log(result.code === null ? '  killed' : `  exit ${result.code}`);
     if (timeout.aborted) this.fail('hung', `no end after ${COMMAND_MS / 1000} s`);
     return result;
@@ -164,7 +221,7 @@ export class Session {
       // A new master waits for the leases of the old one, so other sequences' kills add to the time.
       const lastKillAt = Math.min(this.cluster.lastKillAt, startedAt + RUNNING_MS);
       if (performance.now() > Math.max(startedAt, lastKillAt) + RUNNING_MS) {
-        await this.execute(['why', this.task]);
+        await this.execute({ args: ['why', this.task] });
         this.fail(...problem);
       }
       await delay(100);
@@ -173,7 +230,7 @@ export class Session {
       const present = this.application.mounts.get(replacement.mount)?.entries;
       replacement.isBack ||= [...replacement.toKeep].every((entry) => present?.has(entry));
     }
-    if (this.areBackupsFailing) return;
+    if (this.areBackupsFailing || this.deletion !== undefined) return;
     for (const replacement of this.replacements)
       if (!replacement.isBack && replacement.keptIn === undefined) await this.#expectKept(replacement);
   }
@@ -181,7 +238,7 @@ export class Session {
   /** Later commands must not have removed the backups that hold replaced data. */
   async checkKept(): Promise<void> {
     if (this.replacements.length === 0) return;
-    const ids = (await this.#ask(() => lastingBackups(this.client, this.project.name))).map(({ id }) => id);
+    const ids = (await this.lastingBackups()).map(({ id }) => id);
     for (const replacement of this.replacements)
       if (!replacement.isBack && !ids.includes(replacement.keptIn ?? '')) await this.#expectKept(replacement);
   }
@@ -222,7 +279,8 @@ export class Session {
       this.report(verdict.kind, `${mount}: ${verdict.detail}`);
     } else if (verdict.replaced !== undefined) {
       this.log(`  (${mount} was replaced, as a command had asked)`);
-      this.replacements.push({ mount, ...verdict.replaced });
+      if (this.deletion === undefined) this.replacements.push({ mount, ...verdict.replaced });
+      else this.deletion.former.set(mount, verdict.replaced.former);
     }
   }
 
@@ -234,7 +292,7 @@ export class Session {
       this.log(`  (the former ${replacement.mount} is whole in ${replacement.keptIn})`);
       return this.tally.count('replaced data found', 'ok');
     }
-    await this.execute(['backup', 'ls', await this.holder()]);
+    await this.execute({ args: ['backup', 'ls', await this.holder()] });
     const last = [...replacement.toKeep].at(-1);
     this.fail('not-kept', `no branch, held or manual backup has the former ${replacement.mount}, up to ${last}`);
   }
@@ -248,7 +306,7 @@ export class Session {
     // What `up` displaces in a bind stays in the bind's volume.
     const source = containers.get(mount)?.mounts.find(({ Destination }) => Destination === mount)?.Source;
     if (mount === '/files' && source !== undefined && readAll(dirname(source)).some(isWhole)) return 'its volume';
-    for (const backup of await this.#ask(() => lastingBackups(this.client, this.project.name)))
+    for (const backup of await this.lastingBackups())
       if ((await this.#ask(() => readBackup(this.client, backup, this.project.dir))).some(isWhole)) return backup.id;
     return undefined;
   }
@@ -275,8 +333,8 @@ export class Session {
     return `the ${what} of node${node} was killed${roles.length > 0 ? ` (${roles.join(', ')})` : ''}`;
   }
 
-  async #runWithFault(args: readonly string[], fault: Fault | undefined): Promise<Result> {
-    if (fault === undefined || fault.kind === 'failing-backups') return await this.execute(args);
+  async #runWithFault(input: Input, fault: Fault | undefined): Promise<Result> {
+    if (fault === undefined || fault.kind === 'failing-backups') return await this.execute(input);
     const { kind, moment, delayMs, victim } = fault;
     const abort = new AbortController();
     /** Calls `before`, and kills `leadMs` later. */
@@ -303,7 +361,7 @@ export class Session {
         // It is awaited after the command.
         killed.catch(() => {});
       };
-    const result = await this.execute(args, abort.signal);
+    const result = await this.execute(input, abort.signal);
     this.application.onStopping = undefined;
     await (killed ?? kill(() => {}, 0));
     return result;

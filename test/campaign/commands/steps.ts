@@ -9,12 +9,12 @@ import type { Command, Session } from './session.ts';
 // What each step types, and what it thereby asks to happen to the data. Any other change of the data is a violation.
 
 const DOCKER_ENTRIES: Entries = new Set(numbered('docker-volume', 5));
-const ATTEMPTS = 4;
+export const ATTEMPTS = 4;
 /** The way back that a message names. */
 const UNDO = /task-org ((?:volume promote|(?:backup )?restore|compose -p \S+ restore-files) [\w., -]*\w)/g;
 
 /** A manual backup of the stack, and what the application had acknowledged when it was taken. */
-interface SavePoint {
+export interface SavePoint {
   readonly ids: readonly string[];
   /** The main service's. */
   readonly mainId: string;
@@ -23,7 +23,7 @@ interface SavePoint {
   readonly state: ReadonlyMap<string, Entries>;
 }
 
-const replace = (entries: Entries): Effect => ({ kind: 'replace', entries });
+export const replace = (entries: Entries): Effect => ({ kind: 'replace', entries });
 const on = (mount: string, effect: Effect): Map<string, Effect> => new Map([[mount, effect]]);
 
 /** The command that the output names. If it warns that the last writes become a branch, the backup that was found to have them takes its place. */
@@ -37,7 +37,7 @@ function wayBack(output: string, replaced: readonly { readonly keptIn?: string |
 
 export class Steps {
   readonly #session: Session;
-  readonly #savePoints: SavePoint[] = [];
+  savePoints: SavePoint[] = [];
   #notes = 0;
 
   constructor(session: Session) {
@@ -56,8 +56,8 @@ export class Steps {
   async first({ kind, fault }: Step): Promise<void> {
     const imports = kind === 'import-volumes';
     const command = imports
-      ? { ...this.#up(kind, '--import-volumes'), must: on('/data', replace(DOCKER_ENTRIES)) }
-      : this.#up(kind);
+      ? { ...this.up(kind, '--import-volumes'), must: on('/data', replace(DOCKER_ENTRIES)) }
+      : this.up(kind);
     const output = await this.#insist({ ...command, fault });
     // On a saturated machine the engine may answer too late, which up then has to say.
     const isNamed = output.includes(this.#dockerVolume) || output.includes('warning: Docker does not answer');
@@ -67,17 +67,17 @@ export class Steps {
 
   /** Every sequence ends with running services, so that its last commands are judged too. */
   async last(): Promise<void> {
-    if (this.#session.shouldRun !== true) await this.#insist(this.#up('up'));
+    if (this.#session.shouldRun !== true) await this.#insist(this.up('up'));
   }
 
   async play(step: Step): Promise<void> {
     const session = this.#session;
     const before = session.replacements.length;
     // Else an earlier command's replacement may show during this step, and this step's undo would not reverse it.
-    const wasCertain = this.#isCertain;
+    const wasCertain = this.isCertain;
     const result = await this.#play(step);
     const replaced = session.replacements.slice(before);
-    if (result?.code !== 0 || replaced.length === 0 || !wasCertain || !this.#isCertain) return;
+    if (result?.code !== 0 || replaced.length === 0 || !wasCertain || !this.isCertain) return;
     const named = wayBack(result.output, replaced);
     // While backups fail, the last writes are in no branch yet. They are looked for once backups work again.
     if (named === undefined || !step.isUndone || session.areBackupsFailing) return;
@@ -87,7 +87,7 @@ export class Steps {
       args: [...named.split(' '), ...(isOneMount || named.includes('--yes') ? [] : ['--yes'])],
       must: new Map(replaced.map(({ mount, former }) => [mount, replace(former)])),
       // The other mounts of the data set go back to the same moment.
-      may: this.#reverting((mount) => !isOneMount && !replaced.some((one) => one.mount === mount)),
+      may: this.reverting((mount) => !isOneMount && !replaced.some((one) => one.mount === mount)),
     });
   }
 
@@ -100,26 +100,26 @@ export class Steps {
     switch (kind) {
       case 'up':
         project.version += 1;
-        return run(this.#up(kind));
+        return run(this.up(kind));
       case 'up-edited':
         project.use('own');
         project.edit();
         project.version += 1;
-        return run(this.#up(kind));
+        return run(this.up(kind));
       case 'up-clone':
       case 'up-older':
       case 'up-diverged':
         project.use(kind.slice('up-'.length) as Copy);
-        return run(this.#up(kind));
+        return run(this.up(kind));
       case 'delete-files':
       case 'use-project': {
         project.use(otherCopy());
         const flags = kind === 'delete-files' ? ['--delete-files'] : ['--use-project', './files'];
-        return run({ ...this.#up(kind, ...flags), may: on('/files', replace(entriesOf(readEntries(project.files)))) });
+        return run({ ...this.up(kind, ...flags), may: on('/files', replace(entriesOf(readEntries(project.files)))) });
       }
       case 'use-cluster':
         project.use(otherCopy());
-        return run(this.#up(kind, '--use-cluster', './files'));
+        return run(this.up(kind, '--use-cluster', './files'));
       case 'down':
       case 'stop':
         return void (await this.#insist({ name: kind, args: ['compose', kind], runs: false, fault }));
@@ -131,10 +131,10 @@ export class Steps {
         return run({ args: ['compose', kind], runs: true });
       case 'rename-service':
         project.service = ['app', 'web', 'api'].filter((name) => name !== project.service)[choice % 2] ?? '';
-        return run(this.#up(kind));
+        return run(this.up(kind));
       case 'regroup':
         project.isGrouped = !project.isGrouped;
-        return run(this.#up(kind));
+        return run(this.up(kind));
       case 'rename-project':
         return this.#renameProject(run);
       case 'volume-cp':
@@ -143,26 +143,26 @@ export class Steps {
         return this.#backUp(run);
       case 'restore-task':
       case 'restore-stack': {
-        const point = this.#savePoints[choice % this.#savePoints.length];
-        return point && run(await this.#restore(kind, point));
+        const point = this.savePoints[choice % this.savePoints.length];
+        return point && run(await this.restore(kind, point));
       }
       case 'rollback':
         // The earlier revision has the folder as it was, without a photo that was added since.
         return run({
           args: ['rollback', session.task],
-          may: this.#reverting((mount) => mount === '/files' && session.shape.files === 'library'),
+          may: this.reverting((mount) => mount === '/files' && session.shape.files === 'library'),
         });
       case 'rollback-with-data': {
         const isGrouped = (await session.holder()) !== session.task;
-        const may = this.#reverting((mount) => isGrouped || mount !== '/jobs');
+        const may = this.reverting((mount) => isGrouped || mount !== '/jobs');
         return run({ args: ['rollback', session.task, '--with-data', '--yes'], may });
       }
       case 'import-volumes':
       case 'import-binds':
-        return run(this.#up(kind, `--${kind}`));
+        return run(this.up(kind, `--${kind}`));
       case 'replace-volumes':
         return run({
-          ...this.#up(kind, '--import-volumes', '--replace-volumes', '--yes'),
+          ...this.up(kind, '--import-volumes', '--replace-volumes', '--yes'),
           must: on('/data', replace(DOCKER_ENTRIES)),
         });
       case 'import-docker':
@@ -174,22 +174,22 @@ export class Steps {
   }
 
   /** No earlier command may still change the data. */
-  get #isCertain(): boolean {
+  get isCertain(): boolean {
     return [...this.#session.application.mounts.values()].every(({ changes }) => changes.length === 0);
   }
 
   /** The files that the application finds in `/host` are the machine's own, which no backup has. */
-  get #isOnHostPath(): boolean {
+  get isOnHostPath(): boolean {
     const { application, project } = this.#session;
     return application.containers.get('/host')?.mounts.some(({ Source }) => Source === project.hostPath) ?? false;
   }
 
-  #up(name: string, ...flags: string[]): Command {
+  up(name: string, ...flags: string[]): Command {
     this.#session.project.writeComposeFile();
     return { name, args: ['up', '-d', '--remove-orphans', ...flags], runs: true };
   }
 
-  #reverting(includes: (mount: string) => boolean): Map<string, Effect> {
+  reverting(includes: (mount: string) => boolean): Map<string, Effect> {
     const mounts = [...this.#session.application.mounts.keys()].filter(includes);
     return new Map(mounts.map((mount) => [mount, { kind: 'revert' }]));
   }
@@ -244,7 +244,7 @@ export class Steps {
   async #renameProject(run: (command: Omit<Command, 'name'>) => Promise<Result>): Promise<Result> {
     const session = this.#session;
     const { name } = session.project;
-    const renamed = ['compose', '-p', name.replace('shop', 'store')];
+    const renamed = ['compose', '-p', session.project.otherName];
     await this.#insist({ name: 'down', args: ['down'], runs: false });
     session.project.writeComposeFile();
     const { code, output } = await run({ args: [...renamed, 'up', '-d'] });
@@ -253,27 +253,27 @@ export class Steps {
     if (code === 0 && !withoutPaths.includes(name))
       session.report('silent', `up started empty under a new name, and did not name the data of ${name}`);
     await this.#insist({ name: 'down', args: [...renamed, 'down', '-v', '--yes'] });
-    return await session.run(this.#up('up'));
+    return await session.run(this.up('up'));
   }
 
   async #backUp(run: (command: Omit<Command, 'name'>) => Promise<Result>): Promise<Result> {
     const session = this.#session;
     const { application, project } = session;
     const holder = await session.holder();
-    const [state, isCertain, sent] = [application.state, this.#isCertain, application.writes.sent];
-    if (this.#isOnHostPath) state.delete('/host');
+    const [state, isCertain, sent] = [application.state, this.isCertain, application.writes.sent];
+    if (this.isOnHostPath) state.delete('/host');
     const result = await run({ args: ['backup', 'now', '--stack', project.name] });
     const sets = new Map([...result.output.matchAll(/^(\S+)\.0 (\w{12}),/gm)].map(([, task, id = '']) => [task, id]));
     const mainId = sets.get(holder);
     // With a restart meanwhile, it is unknown which writes the backup has.
     if (result.code === 0 && mainId !== undefined && isCertain && session.writesAtEnd === sent) {
       const mainMounts = [...state.keys()].filter((mount) => mount !== '/jobs' || sets.size === 1);
-      this.#savePoints.push({ ids: [...sets.values()], mainId, mainMounts, state });
+      this.savePoints.push({ ids: [...sets.values()], mainId, mainMounts, state });
     }
     return result;
   }
 
-  async #restore(kind: StepKind, { ids, mainId, mainMounts, state }: SavePoint): Promise<Omit<Command, 'name'>> {
+  async restore(kind: StepKind, { ids, mainId, mainMounts, state }: SavePoint): Promise<Omit<Command, 'name'>> {
     const session = this.#session;
     const isStack = kind === 'restore-stack';
     const what = isStack ? ['--stack', session.project.name, ...ids] : [await session.holder(), mainId];
@@ -282,7 +282,7 @@ export class Steps {
       args: ['backup', 'restore', ...what, '--yes'],
       must: new Map(restored.map(([mount, entries]) => [mount, replace(entries)])),
       // A backup from before an import lacks that volume, which then starts from the imported files.
-      may: this.#reverting((mount) => mount === '/host' && !state.has(mount) && !this.#isOnHostPath),
+      may: this.reverting((mount) => mount === '/host' && !state.has(mount) && !this.isOnHostPath),
     };
   }
 }

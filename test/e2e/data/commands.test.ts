@@ -3,10 +3,14 @@ import { expect, test } from 'vitest';
 import { peerProgram } from '#chaos/scenario/peer-command.ts';
 import { runCommands } from '#test/campaign/commands/campaign.ts';
 import { formatSequence, neverRan } from '#test/campaign/commands/report.ts';
+import { DELETIONS } from '#test/campaign/commands/schedule.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
-/** Chosen so that together they have every step, failing backups, a killed command and a killed peer. */
-const SEEDS = ['ci/395', 'ci/4428', 'ci/27751', 'ci/5523', 'ci/3873', 'ci/11390'];
+/** Chosen so that together they have every ordinary step, failing backups, a killed command and a killed peer. */
+const ORDINARY = ['ci/395', 'ci/4428', 'ci/27751', 'ci/5523', 'ci/3873', 'ci/11390'].map((seed) => `${seed}+none`);
+/** In the first, `up` starts empty before the data is brought back. The soak has the other deleting commands. */
+const DELETING = ['ci/47+down-v', 'ci/199+down-v-other-folder'];
+const SEEDS = [...ORDINARY, ...DELETING];
 
 test.skipIf(lacks('root', 'freezer-v2'))(
   "sequences of a user's commands lose no acknowledged write",
@@ -17,6 +21,10 @@ test.skipIf(lacks('root', 'freezer-v2'))(
     expect(failed.map(formatSequence).join('\n')).toBe('');
     expect(report.unsupported).toEqual([]);
     // A killed peer may fail any command of the other sequences, so only most kinds are certain to succeed.
-    expect(neverRan(report).length).toBeLessThan(8);
+    const missing = neverRan(report).filter((name) => !DELETIONS.some((kind) => kind === name));
+    expect(missing.length).toBeLessThan(8);
+    expect([...report.tally.rows.keys()]).toEqual(
+      expect.arrayContaining(['up-empty', 'bring-back', 'restore-history']),
+    );
   },
 );
