@@ -110,6 +110,10 @@ export const compareBackup = (
 
 export const newestBackup = (set: DataSetRecord | undefined): BackupRecord | undefined => set?.backups.at(-1);
 
+/** The set of a task with `history: offsite` may have none, and only watch for a mass rewrite. */
+export const hasBackups = (set: DataSetRecord | undefined): boolean =>
+  set !== undefined && set.backups.length + set.branches.length > 0;
+
 export const baseOf = (backup: BackupRecord): DataBase => ({
   root: backup.root,
   generation: backup.generation,

@@ -1,4 +1,4 @@
-import { type BackupRecord, type ChunkId, dataSetOf, type DataSetRecord } from '#model/backups.ts';
+import { type BackupRecord, type ChunkId, dataSetOf, type DataSetRecord, hasBackups } from '#model/backups.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { MemberView } from '../membership/types.ts';
@@ -63,7 +63,7 @@ export function liveRoots(state: ClusterState): Set<ChunkId> {
   for (const { taskId, slot } of state.openSlots.values()) {
     const task = state.tasks.get(taskId);
     // Its backups can all be removed only once its replicated volume has the data.
-    if (task && isOffsiteOnly(task.spec) && !state.dataSets.has(dataSetOf(task.spec.name, slot))) continue;
+    if (task && isOffsiteOnly(task.spec) && !hasBackups(state.dataSets.get(dataSetOf(task.spec.name, slot)))) continue;
     const assigned = task?.slots[slot]?.state;
     if (assigned?.kind === 'assigned' && assigned.base !== undefined) roots.add(assigned.base.root);
   }

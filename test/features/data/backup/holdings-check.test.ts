@@ -9,7 +9,11 @@ function holder(fetchMs = 0) {
     { root: 'elsewhere', holders: ['b'] },
     { root: 'new', holders: ['a', 'b'] },
   ];
-  const state = { heldData: new Map([['a', ['db.0']]]), dataSets: new Map([['db.0', { backups, branches: [] }]]) };
+  const state = {
+    tables: new Map(),
+    heldData: new Map([['a', ['db.0']]]),
+    dataSets: new Map([['db.0', { backups, branches: [] }]]),
+  };
   const world = { disk: [] as string[], rollbacks: 0, now: 0, isReachable: true };
   const get = async ({ root }: { root: string }): Promise<number> => {
     if (!world.isReachable) throw new Error('no route');

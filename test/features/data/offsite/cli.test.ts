@@ -121,7 +121,9 @@ it.each([
 ])('offsite update %s changes nothing else', async (flags, expected) => {
   const peer = vi.fn<Peer>(unreachable);
   await offsite(['update', 'disk', ...flags.split(' ')], peer);
-  expect(peer.mock.calls).toEqual([['PATCH /v1/offsite/disk', expected]]);
+  // A dry run comes first if snapshots may expire.
+  const changes = peer.mock.calls.filter(([, body]) => !(body as { dryRun?: boolean }).dryRun);
+  expect(changes).toEqual([['PATCH /v1/offsite/disk', expected]]);
 });
 
 describe('a run', () => {

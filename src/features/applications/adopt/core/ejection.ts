@@ -7,7 +7,7 @@ import { replacements } from '#core/state/replacements.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { createHash, stableText } from '#core/state/stable.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { type DataSetRecord, newestBackup } from '#model/backups.ts';
+import { type DataSetRecord, hasBackups, newestBackup } from '#model/backups.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
 import { isActive } from '#model/records.ts';
 import { dataOwnersOf, StackName, stackTasks } from '#features/applications/compose/model.ts';
@@ -18,7 +18,7 @@ import { dataOwnersOf, StackName, stackTasks } from '#features/applications/comp
 export function stackDataSets(state: ClusterState, stack: string): DataSetRecord[] {
   const live = stackTasks(state, stack).flatMap(({ spec }) => (spec.backup === undefined ? [] : spec.name));
   const removed = dataOwnersOf(state, stack).filter((name) => !state.taskNames.has(name));
-  return [...live, ...removed].flatMap((name) => dataSetsOf(state, name));
+  return [...live, ...removed].flatMap((name) => dataSetsOf(state, name).filter(hasBackups));
 }
 
 /** Returns a hash that changes with every backup of the stack. */

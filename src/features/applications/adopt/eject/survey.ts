@@ -8,6 +8,7 @@ import {
   type ChunkId,
   type DataSetId,
   dataSetOf,
+  hasBackups,
   newestBackup,
   partsOfDataSet,
 } from '#model/backups.ts';
@@ -38,7 +39,11 @@ export interface EjectContext extends LiveContext {
 export function chooseLive(state: ClusterState, stack: string, isAll: boolean): DataSetId[] {
   const removed = dataOwnersOf(state, stack).filter((name) => !state.taskNames.has(name));
   for (const set of replicatedVolumes.all(state).keys() as Iterable<DataSetId>)
-    if (removed.includes(partsOfDataSet(set).taskName) && activeVolume(state, set) && !state.dataSets.has(set))
+    if (
+      removed.includes(partsOfDataSet(set).taskName) &&
+      activeVolume(state, set) &&
+      !hasBackups(state.dataSets.get(set))
+    )
       throw new TaskOrgError('refused', `${set} has data, but neither a backup nor a task that could read it`, {
         hint: 'run task-org up with its service first; after an eject, only that Docker and the off-site copy have the files',
       });

@@ -3,7 +3,7 @@ import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { backupsHeldBy, liveRoots } from '#core/backup/repair.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { trashedData } from '#core/state/trash.ts';
-import { backupOf, type ChunkId, newestBackup } from '#model/backups.ts';
+import { backupOf, type ChunkId, hasBackups, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { MonoMs } from '#model/ids.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
@@ -22,7 +22,7 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
     const held = new Set(backupsHeldBy(peer.state(), peer.self).map((backup) => backup.root));
     const { dataSets, tasks } = peer.state();
     for (const { set, taskId, root, recorded } of await allStamps(ctx)) {
-      const wasRemoved = recorded && !dataSets.has(set) && isOffsiteOnly(tasks.get(taskId)?.spec);
+      const wasRemoved = recorded && !hasBackups(dataSets.get(set)) && isOffsiteOnly(tasks.get(taskId)?.spec);
       if (root !== null && !wasRemoved) roots.add(root);
     }
     // A restore in place compares the index of what a volume holds, even if that backup has been removed.

@@ -6,7 +6,6 @@ import { discardCopies, discardVolume, replicatedVolumes } from '#core/state/rep
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import {
-  backupsIn,
   deleteTrashEntries,
   isSeedSet,
   openTrash,
@@ -18,7 +17,7 @@ import {
   trashEntries,
 } from '#core/state/trash.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { backupOf, type DataSetId, partsOfDataSet } from '#model/backups.ts';
+import { backupOf, type DataSetId, hasBackups, partsOfDataSet } from '#model/backups.ts';
 import { wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
@@ -139,10 +138,11 @@ function displaceData(change: Change, entry: Trashed): void {
 function putData(change: Change, { sets, volumes }: Trashed): void {
   const { state } = change;
   for (const set of sets.values())
-    if ((backupsIn(set).length > 0 || set.watch !== undefined) && !state.dataSets.has(set.id)) putDataSet(change, set);
+    if ((hasBackups(set) || set.watch !== undefined) && !state.dataSets.has(set.id)) putDataSet(change, set);
   for (const [set, volume] of volumes) {
     // Its machines have left the cluster since, so the task can only start from a backup.
-    const isLost = !volume.inSync.some((node) => state.peers.has(node)) && state.dataSets.has(set as DataSetId);
+    const isLost =
+      !volume.inSync.some((node) => state.peers.has(node)) && hasBackups(state.dataSets.get(set as DataSetId));
     if (isLost) discardCopies(change, volume.id);
     else replicatedVolumes.put(change, set, volume);
   }
