@@ -74,6 +74,18 @@ describe.concurrent('the trash', () => {
     expect(await lab.found('app')).toEqual(['a=app app', 'b=app app']);
   });
 
+  test("does not leave a renamed service's outdated copy to the next up", async () => {
+    const wiki = stackNamed('wiki');
+    await wiki.up({ old: 'a' });
+    await wiki.up({ web: 'a' }, { removeOrphans: true });
+    expect(await wiki.found('web')).toEqual(['a=old']);
+    const deleted = await ok('rm -fv wiki-web');
+    await wiki.up({ web: 'a' });
+    expect(await wiki.found('web')).toEqual(['a=']);
+    await follow(deleted);
+    expect(await wiki.found('web')).toEqual(['a=old web']);
+  });
+
   test.skipIf(lacks('volumes'))('keeps a replicated volume that has no backup, until it is emptied', async () => {
     const policy = { replication: { copies: 2, size: '64MiB' }, backup: { history: 'offsite' } };
     const db = await new Counter(cluster, 'db').run(policy);

@@ -2,6 +2,7 @@ import { lstat, mkdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Static } from 'typebox';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
+import { deletionIndexOf } from '#core/state/trash.ts';
 import {
   type BackupRecord,
   type ChunkId,
@@ -251,7 +252,11 @@ export async function locateVolumes(
   return new Map(
     volumes.flatMap((volume) => {
       const having = stored.filter(({ parts }) => parts.includes(`volume/${volume}`));
-      const holder = having.find(({ name }) => name === recorded[volume]) ?? having[0];
+      // Once the holder's data is deleted, a copy from before that is outdated, and the volume starts empty.
+      const deletedAt = deletionIndexOf(ctx.peer.state(), dataSetOf(recorded[volume] ?? '', 0));
+      const holder =
+        having.find(({ name }) => name === recorded[volume]) ??
+        having.find(({ backup }) => backup.generation.g >= deletedAt);
       return holder === undefined ? [] : [[volume, holder.name]];
     }),
   );
