@@ -34,6 +34,8 @@ export async function startAnew(session: Session, steps: Steps, mounts: readonly
     if (mount === '/host') return { kind: 'revert' };
     return replace(mount === '/files' ? entriesOf(readEntries(project.files)) : new Set());
   };
+  // The stack remembers its last upload when only a task is removed, and keeps that if the folder would delete files from it.
+  if (deletion?.name === 'rm-fv') session.application.mounts.get('/files')?.allow({ kind: 'revert' });
   await insist(session, { ...steps.up('up-empty'), may: new Map(mounts.map((mount) => [mount, anew(mount)])) });
   const written = mounts.filter((mount) => mount !== '/files' || shape.files === 'database');
   const kept = written.filter((mount) => !deletion?.former.has(mount));
