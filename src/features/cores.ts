@@ -4,7 +4,13 @@ import { adoptCore } from './applications/adopt/core.ts';
 import { backupCore } from './data/backup/core.ts';
 import { capacityCore } from './cluster/capacity/core.ts';
 import { codeCore } from './compute/code-runs/core.ts';
-import { bindImportsCore, composeCore, oneOffCore, stackSecretsCore } from './applications/compose/core.ts';
+import {
+  bindImportsCore,
+  composeCore,
+  deletedHoldersCore,
+  oneOffCore,
+  stackSecretsCore,
+} from './applications/compose/core.ts';
 import { containersCore } from './applications/container-tools/core.ts';
 import { domainsCore } from './network/https-domains/core.ts';
 import { gitCore } from './applications/git/core.ts';
@@ -62,4 +68,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   capacityCore,
   gitCore,
   trashCore,
+  deletedHoldersCore,
 ];

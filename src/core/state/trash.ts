@@ -145,10 +145,6 @@ export function trashedSetOf(
   return named.find(({ record }) => record.taskId === taskId) ?? (state.dataSets.has(set) ? undefined : named[0]);
 }
 
-/** The log index at which a set of this name last went to the trash, or 0 if none is there. */
-export const deletionIndexOf = (state: ClusterState, set: DataSetId): number =>
-  Math.max(0, ...[...trashedData.all(state)].flatMap(([key, { id }]) => (id === set ? Number(entryIdOf(key)) : [])));
-
 /** Records the backup of a removed task in the trash. Undefined if its data is not there. */
 export function commitToTrash(
   change: Change,

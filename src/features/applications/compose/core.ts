@@ -8,7 +8,7 @@ import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, stagePart } from './core/commands.ts';
-import { type RemoveBody, removeStack } from './core/removal.ts';
+import { type RemoveBody, removeStack, trackDeletedHolders } from './core/removal.ts';
 import { fileParts, importRevision, reservedFiles, revisions, stageFiles } from './core/revisions.ts';
 import { followersController } from './core/followers.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
@@ -27,6 +27,8 @@ export const composeCore: FeatureCore = {
 };
 
 export const bindImportsCore: FeatureCore = { records: [bindImports], afterApply: trackImports };
+
+export const deletedHoldersCore: FeatureCore = { afterApply: trackDeletedHolders };
 
 export const oneOffCore: FeatureCore = {
   records: [oneOffStarts, volumeHolds],

@@ -53,6 +53,8 @@ const StackRecord = Closed({
   dataOwners: Type.Array(StackName, { maxItems: STACK_LIMITS.dataOwners }),
   /** By volume: the task that a deployment last moved it to. Other tasks' backups may have outdated copies. */
   volumeHolders: Type.Optional(Type.Record(StackName, StackName, { maxProperties: STACK_LIMITS.movedVolumes })),
+  /** The log index at which the data of one of those holders was last deleted. Since version 14. */
+  holderDeletedAt: Type.Optional(Whole()),
   /** Its first deployment could already enforce fixed addresses and internal networks. Since version 11. */
   enforcesNetworks: Type.Optional(Type.Literal(true)),
 });

@@ -2,7 +2,6 @@ import { lstat, mkdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Static } from 'typebox';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
-import { deletionIndexOf } from '#core/state/trash.ts';
 import {
   type BackupRecord,
   type ChunkId,
@@ -239,24 +238,25 @@ async function checkNotRetained(
 
 /**
  * The task under whose name each of these volumes has its newest data. No task declares them now. `recorded`: where deployments
- * have moved volumes to; other backups may have outdated copies of those.
+ * have moved volumes to; other backups may have outdated copies of those. Copies from before the log index `holderDeletedAt` are
+ * never used, so such a volume starts empty once its holder's data is deleted.
  */
 export async function locateVolumes(
   ctx: MountContext,
   project: string,
   volumes: readonly string[],
   recorded: Readonly<Record<string, string>> = {},
+  holderDeletedAt = 0,
 ): Promise<Map<string, string>> {
   if (volumes.length === 0) return new Map();
   const stored = await storedData(ctx, project, AbortSignal.timeout(LIMITS.dataWorkMs), () => true);
   return new Map(
     volumes.flatMap((volume) => {
       const having = stored.filter(({ parts }) => parts.includes(`volume/${volume}`));
-      // Once the holder's data is deleted, a copy from before that is outdated, and the volume starts empty.
-      const deletedAt = deletionIndexOf(ctx.peer.state(), dataSetOf(recorded[volume] ?? '', 0));
+      const oldest = recorded[volume] === undefined ? 0 : holderDeletedAt;
       const holder =
         having.find(({ name }) => name === recorded[volume]) ??
-        having.find(({ backup }) => backup.generation.g >= deletedAt);
+        having.find(({ backup }) => backup.generation.g >= oldest);
       return holder === undefined ? [] : [[volume, holder.name]];
     }),
   );

@@ -66,7 +66,7 @@ it('shows the trash in a column of its own, and lets its oldest entry give way t
     const g = (task(name).slots[0]?.generation.g ?? 0) + 1;
     run(assign(id, 0, g, 'n1'));
     run(commit(id, 0, taken(name, g, 1, { sizeBytes: 200 }), name));
-    if (name !== 'live') run({ type: 'task.remove', taskId: id, data: true, trash: true });
+    if (name !== 'live') run({ type: 'task.remove', taskId: id, data: true, trash: { isUnsaved: false } });
   }
   const propose = async (command: never) => ({ ok: true, result: run(command) });
   const driver = { peer: { self: 'n2', state: () => state }, propose };

@@ -143,6 +143,7 @@ export const deployStack = defineCommand({
       ...(body.noDeps && { noDeps: { index: change.index, tasks: deployed } }),
       ...(enforces && { enforcesNetworks: true }),
       ...holdersAfter(before, transfer),
+      ...(before?.holderDeletedAt !== undefined && { holderDeletedAt: before.holderDeletedAt }),
     });
     const counts = [...Map.groupBy(plan.steps, (step) => step.action)].map(
       ([action, all]) => `${action} ${all.length}`,

@@ -12,8 +12,8 @@ import {
   IN_PLACE_VERSION,
 } from '#core/state/replicated-volumes.ts';
 import { OK, refused } from '#core/state/results.ts';
-import { awaitFirstBackups, openTrash } from '#core/state/trash.ts';
-import type { Change, ClusterState } from '#core/state/types.ts';
+import { awaitFirstBackups, openTrash, TRASH_VERSION } from '#core/state/trash.ts';
+import type { ApplyHook, Change, ClusterState } from '#core/state/types.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -90,6 +90,19 @@ export const removeStack = defineCommand({
     return OK;
   },
 });
+
+/** Notes when the data of a moved volume's holder is deleted, by whichever command. The former holders' copies are outdated. */
+export const trackDeletedHolders: ApplyHook = {
+  since: TRASH_VERSION,
+  run: (change) => {
+    const deleted = [...change.dataSets].filter((set) => !change.state.dataSets.has(set));
+    if (deleted.length === 0) return;
+    const isDeleted = (holder: string): boolean => deleted.includes(dataSetOf(holder, 0));
+    for (const [name, record] of [...stacks.all(change.state)].sort(([a], [b]) => (a < b ? -1 : 1)))
+      if (Object.values(record.volumeHolders ?? {}).some(isDeleted))
+        stacks.put(change, name, { ...record, holderDeletedAt: change.index });
+  },
+};
 
 const isOutdated = (state: ClusterState, { set, rest }: DeletedSet): boolean =>
   rest !== undefined && (rest.parent !== newestBackup(state.dataSets.get(set))?.root || hasUnsavedWrites(state, set));

@@ -55,7 +55,8 @@ export async function planRegrouping(
   const unheld = arrivals(peer.state(), stack, change.specs)
     .filter(({ volume, to }) => to.backup !== undefined && liveHolder(peer.state(), stack, volume) === undefined)
     .map(({ volume }) => volume);
-  const stored = await volumes.locate(stack, unheld, stacks.get(peer.state(), stack)?.volumeHolders);
+  const { volumeHolders, holderDeletedAt } = stacks.get(peer.state(), stack) ?? {};
+  const stored = await volumes.locate(stack, unheld, volumeHolders, holderDeletedAt);
   const state = peer.state();
   const { moves, regrouped } = planTransfer(state, { ...change, stored });
   if (moves.length === 0) return undefined;
