@@ -126,7 +126,7 @@ export class RoundTrip {
     const wasUndisturbed = !codes.includes(null) && kills === session.cluster.kills.length;
     if (entry && !named && wasUndisturbed && !command.isRequest)
       session.report('silent', `${command.args.join(' ')} did not say how to bring ${entry.name} back`);
-    return entry && { entry, args: named?.args ?? ['restore', entry.name, '--trash'] };
+    return entry && { entry, args: named?.args ?? ['restore', entry.name, '--trash', entry.id] };
   }
 
   /**

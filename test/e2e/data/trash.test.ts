@@ -47,6 +47,7 @@ describe.concurrent('the trash', () => {
     expect(await shop.found('db')).toEqual(['a=db']);
     expect(await shop.backups('db')).toContain(manual);
 
+    expect(await run('restore shop --trash -y')).toMatchObject({ code: 1, stderr: expect.stringContaining('already') });
     await follow(restored);
     expect(await shop.found('web')).toEqual(['a=web']);
     expect((await run('df --empty-trash shop')).code).toBe(1);
@@ -80,9 +81,10 @@ describe.concurrent('the trash', () => {
     await wiki.up({ web: 'a' }, { removeOrphans: true });
     expect(await wiki.found('web')).toEqual(['a=old']);
     const deleted = await ok('rm -fv wiki-web');
-    await wiki.up({ web: 'a' });
+    const { warnings } = await wiki.up({ web: 'a' });
+    expect(warnings.join()).toContain(/task-org restore .*/.exec(deleted)?.[0]);
     expect(await wiki.found('web')).toEqual(['a=']);
-    await follow(deleted);
+    await ok('restore wiki --trash -y');
     expect(await wiki.found('web')).toEqual(['a=old web']);
   });
 

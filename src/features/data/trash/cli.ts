@@ -25,9 +25,9 @@ export async function listTrash(client: ApiClient, backup?: string): Promise<rea
   }
 }
 
-/** Whether the entry is the stack or the task of that name, or has that task or data set. */
+/** Whether the entry is the stack or the task of that name, has that task or data set, or is a task of that stack. */
 export const isNamed = (entry: TrashView, name: string): boolean =>
-  [entry.name, ...entry.tasks, ...entry.dataSets].includes(name) || entry.dataSets.includes(`${name}.0`);
+  [entry.name, entry.stack, ...entry.tasks, ...entry.dataSets].includes(name) || entry.dataSets.includes(`${name}.0`);
 
 const COLUMNS: Column<TrashView>[] = [
   { title: 'ID', value: ({ id }) => id },

@@ -6,6 +6,7 @@ const Names = (description: string) => Type.Array(Type.String(), { description }
 export const TrashView = Type.Object({
   ...TrashRef.properties,
   kind: Type.Enum(['stack', 'task']),
+  stack: Type.Optional(Type.String({ description: 'of a task' })),
   at: Type.Number({ description: 'when it was deleted' }),
   expiresAt: Type.Number({ description: 'it goes earlier if a machine needs the space' }),
   tasks: Names('they start when it is restored; empty if the stack was down'),
@@ -15,6 +16,7 @@ export const TrashView = Type.Object({
   replicatedVolumes: Type.Integer({ description: 'those whose copies are still on their machines' }),
   unsaved: Names('the tasks whose last writes may be in none of its backups'),
   hasLiveFolders: Type.Boolean(),
+  isSuperseded: Type.Boolean({ description: 'another entry of its name has been restored since' }),
   isPartial: Type.Boolean({ description: 'the stack kept its files and some of its data' }),
 });
 export type TrashView = Static<typeof TrashView>;

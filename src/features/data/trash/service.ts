@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
 import { adoptions } from '#core/state/adoptions.ts';
 import { dropTrash, backupsIn, TRASH_LIMITS, type Trashed, TrashId, trashContents } from '#core/state/trash.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, proposeCommand, untilApplied } from '#services/api/context.ts';
@@ -42,7 +43,7 @@ function trashRoutes(app: Routes, api: ApiContext): void {
     ({ query: { backup } }) => ({
       items: trashContents(peer.state())
         .filter((entry) => backup === undefined || findBackup(entry, backup) !== undefined)
-        .map(viewTrash)
+        .map((entry) => viewTrash(peer.state(), entry))
         .reverse(),
     }),
   );
@@ -93,8 +94,9 @@ const findBackup = (entry: Trashed, id: string) =>
     backupsIn(set).flatMap(({ root }) => (isPartOf(id, root) ? { set: set.id, root } : [])),
   )[0];
 
-function viewTrash(entry: Trashed): TrashView {
+function viewTrash({ events }: ClusterState, entry: Trashed): TrashView {
   const { id, kind, name, at, specs, volumes, records } = entry;
+  const stack = kind === 'task' ? specs.get(name)?.stack : undefined;
   const adoption = records.get(`${adoptions.prefix}/${name}`) as ReturnType<typeof adoptions.get>;
   const hasLiveFolders =
     (adoption?.choices?.live?.length ?? 0) > 0 ||
@@ -107,6 +109,10 @@ function viewTrash(entry: Trashed): TrashView {
     replicatedVolumes: volumes.size,
     unsaved: entry.unsaved ?? [],
     hasLiveFolders,
+    ...(stack !== undefined && { stack }),
+    isSuperseded: events.some(
+      ({ type, subject, index }) => type === 'trash.restored' && subject === name && index >= Number(id),
+    ),
     isPartial: entry.isPartial === true,
   };
 }
@@ -124,7 +130,7 @@ async function restore(api: ApiContext, id: string, isDryRun: boolean): Promise<
     ...takenSets(state, entry).map((set) => partsOfDataSet(set).taskName),
     ...(isWholeStack ? dataOwnersOf(state, name) : []),
   ];
-  const plan = { entry: viewTrash(entry), replaces: [...new Set([...tasks, ...removed])] };
+  const plan = { entry: viewTrash(state, entry), replaces: [...new Set([...tasks, ...removed])] };
   if (isDryRun) return plan;
   const hasSuccessor = tasks.length > 0 || isWholeStack;
   const replaced = hasSuccessor ? await removeSuccessor(api, entry) : {};

@@ -44,6 +44,7 @@ import { planRegrouping, type Regrouping, withoutOwnReplication } from './regrou
 import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 import { planRevision, type RevisionRequest } from './stored-files.ts';
+import { trashedDataWarnings } from './trashed-data.ts';
 import { socketWarnings } from '#model/task-socket-view.ts';
 
 /** How another feature commits a deployment. */
@@ -140,7 +141,7 @@ export async function deploy(
   warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
   warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
   const endsHistory = lostWithSpecs(peer.state(), specs, api.clock.wall());
-  warnings.push(...endsHistory);
+  warnings.push(...endsHistory, ...trashedDataWarnings(peer.state(), plan.steps));
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {
     const untouched = deployed.filter((spec) => !plan.steps.some((step) => step.spec.name === spec.name));

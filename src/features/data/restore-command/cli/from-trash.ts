@@ -37,9 +37,16 @@ export async function restoreFromTrash(client: ApiClient, names: Names | undefin
       'not_found',
       `the trash has no ${[names?.stack, id].filter(Boolean).join(' with the id ')}`,
       {
-        hint: 'task-org restore --trash lists it; --offsite looks in off-site snapshots',
+        hint: 'it may have been restored already, as task-org events would show; task-org restore --trash lists the trash',
       },
     );
+  // A repeated command must not swap back what the first one has replaced.
+  if (entry.isSuperseded && byId.length === 0) {
+    showTrash(entries, {});
+    throw new TaskOrgError('refused', `nothing was changed: ${entry.name} has been restored from the trash already`, {
+      hint: `to replace it by one of these, give its id: ${restoreFromTrashCommand(entry)}`,
+    });
+  }
   if (entries.length > 1) {
     showTrash(entries, {});
     note(`This is the newest of these, ${entry.id}. For another, add its id after --trash.`);

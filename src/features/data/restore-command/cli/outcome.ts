@@ -73,10 +73,12 @@ export async function untilRunning(client: ApiClient, subject: Subject): Promise
 }
 
 /** Says what Ctrl-C leaves behind, and then lets it end the program. */
-export function explainInterrupt(): void {
+export function explainInterrupt({ trash }: Flags): void {
   process.once('SIGINT', () => {
     note(
-      'Interrupted. A download is given up, but a restore that has begun to stop tasks goes on; see task-org operation ls.',
+      trash !== undefined
+        ? 'Interrupted. A confirmed restore goes on once the present tasks have stopped, which takes their final backup; task-org events shows its end.'
+        : 'Interrupted. A download is given up, but a restore that has begun to stop tasks goes on; see task-org operation ls.',
     );
     process.kill(process.pid, 'SIGINT');
   });
