@@ -166,6 +166,7 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
 
   test('leaves nothing behind when it is removed', async () => {
     await db.cli('rm', '--force', '--volumes', 'db');
+    await db.cli('df', '--empty-trash', 'db', '--yes');
     await until(
       'nothing is left',
       WAIT_MS,

@@ -221,7 +221,8 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     await run();
     expect(await list()).toBe('last');
     expect(await ok('df', '-v')).toMatch(/^MACHINE +SIZE +FREE .*\nnotes\.0 +node\d /s);
-    expect((await cluster.cli(1, ['rm', '-f', '--volumes', 'notes'])).stderr).toContain('freeing the space begins');
+    expect((await cluster.cli(1, ['rm', '-f', '--volumes', 'notes'])).stderr).toContain('notes is in the trash');
+    expect((await cluster.cli(1, ['df', '--empty-trash', '-y'])).stderr).toContain('freeing the space begins');
     expect(await ok('df', 'node1')).toMatch(/node1 (begins to free|frees) /);
     expect(await rows('volume', 'ls')).toEqual([]);
     expect(await refused('backup', 'ls', 'notes')).toContain('no task notes');
