@@ -88,7 +88,14 @@ it('asks before it leaves behind or deletes the data of a bind', async () => {
   expect(await compose('up', '-d')).toMatchObject(refusal(/blog-data-db-\w+ would no longer be mounted.*--yes/s));
   await client.json('POST', '/v1/tasks/blog-a.volumes/backup');
   await client.json('DELETE', '/v1/stacks/blog');
-  expect(await compose('down', '-v')).toMatchObject(refusal(/also deletes .*blog-data-db.*--yes/s));
+  // The file names another folder now, so the stored bind is not its to delete.
+  expect(await compose('down', '-v', '--yes')).toMatchObject({
+    code: 0,
+    stderr: expect.stringMatching(/kept.*blog-data-db/),
+  });
+  expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [expect.any(String)] });
+  write('./data/db');
+  expect(await compose('down', '-v')).toMatchObject(refusal(/also deletes .*\/data\/db,.*--yes/s));
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [expect.any(String)] });
   expect(await compose('down', '-v', '--yes')).toMatchObject({ code: 0 });
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [] });
