@@ -18,6 +18,12 @@ export interface OpenSnapshot {
   readonly reader: SnapshotReader;
 }
 
+/** A path that was restored from the snapshot with the id `backup` after the newest backup was taken. */
+export interface Restored {
+  readonly path: string;
+  readonly backup: string;
+}
+
 export interface Versions {
   readonly items: Version[];
   readonly total?: number;
@@ -52,15 +58,30 @@ export async function versions(snapshots: readonly OpenSnapshot[], path: string)
   return { items, warnings };
 }
 
+/** The snapshot from which an entry has been restored, if any. A restore also makes the folders above its path. */
+async function sourceOf(
+  entry: string,
+  restored: readonly Restored[],
+  snapshots: readonly OpenSnapshot[],
+): Promise<{ readonly reader: SnapshotReader; readonly isAbove: boolean } | undefined> {
+  for (const { path, backup } of restored) {
+    if (!isBelow(entry, path) && !isBelow(path, entry)) continue;
+    const reader = snapshots.find(({ view }) => view.id === backup)?.reader;
+    if (reader && (await lookUp(reader, entry))) return { reader, isAbove: !isBelow(entry, path) };
+  }
+  return undefined;
+}
+
 /**
  * The last version of each entry below a path that the present data lacks, latest first. A folder stands for the entries that
  * went with it. Each snapshot is compared with the one before it in the list, so the cost follows the changes.
- * With `paging.sort`, it returns one page in that order.
+ * With `paging.sort`, it returns one page in that order. What has been `restored` counts as present.
  */
 export async function deleted(
   [present, ...others]: readonly OpenSnapshot[],
   path: string,
   paging: Paging = {},
+  restored: readonly Restored[] = [],
 ): Promise<Versions> {
   if (present === undefined) return { items: [], warnings: [] };
   const [found, unchanged] = [new Set<string>(), new Set<string>()];
@@ -76,6 +97,12 @@ export async function deleted(
       if (isBelow(entry.path, listed)) continue;
       for (let at = entry.path; at !== '.'; at = posix.dirname(at)) unchanged.delete(at);
       if (change !== 'removed' || found.has(entry.path) || (await lookUp(present.reader, entry.path))) continue;
+      const source = await sourceOf(entry.path, restored, others);
+      if (source !== undefined) {
+        // The entries of a folder that is back as a whole need no search of their own.
+        if (!source.isAbove && (await differences(reader, source.reader, entry.path).next()).done) listed = entry.path;
+        continue;
+      }
       page.add({ ...entry, backup: view.id, lastSeen: view });
       for (const paths of [found, unchanged]) paths.add(entry.path);
       listed = entry.path;

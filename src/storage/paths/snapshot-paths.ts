@@ -6,7 +6,7 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { BlobService, StoredSnapshot } from '../blobs/types.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import { IDLE_MS } from '../snapshots/threads.ts';
-import type { Call, FileMethods, Query, SnapshotRef } from './worker.ts';
+import type { Call, ChunkReply, ChunkRequest, FileMethods, Query, SnapshotRef } from './worker.ts';
 
 const WORKER = new URL(import.meta.url.endsWith('.ts') ? './worker.ts' : './files-worker.js', import.meta.url);
 const MAX_CALLS = 16;
@@ -42,13 +42,15 @@ export class SnapshotPaths {
     return await work().finally(() => (this.#writers = (this.#writers ?? 1) - 1));
   }
 
+  /** `onFetched` gets the stored size of each batch of chunks that the thread has asked for. */
   async call<K extends Exclude<keyof FileMethods, 'contents'>>(
     method: K,
     snapshots: readonly SnapshotSource[],
     query: Query,
     signal: AbortSignal,
+    onFetched?: (bytes: number) => void,
   ) {
-    const { worker, call, end } = this.#begin(snapshots, query, signal);
+    const { worker, call, end } = this.#begin(snapshots, query, signal, onFetched);
     return await worker.call(method, call as never, signal, [call.port]).finally(end);
   }
 
@@ -64,19 +66,22 @@ export class SnapshotPaths {
     await this.#worker?.close();
   }
 
-  #begin(snapshots: readonly SnapshotSource[], query: Query, signal: AbortSignal) {
+  #begin(snapshots: readonly SnapshotSource[], query: Query, signal: AbortSignal, onFetched?: (bytes: number) => void) {
     signal.throwIfAborted();
     if (this.#calls >= MAX_CALLS)
       throw new TaskOrgError('busy', `this peer reads ${MAX_CALLS} backups already; try again`, { retryable: true });
     this.#calls++;
     this.#worker ??= new WorkerLink({ role: 'files', options: this.#options, heapMib: HEAP_MIB }, WORKER, IDLE_MS);
     const { port1, port2 } = new MessageChannel();
-    port1.on('message', ({ index, ids }: { index: number; ids: ChunkId[] }) =>
-      snapshots[index]?.fetch(ids, signal).then(
-        (chunks) => port1.postMessage({ chunks }),
-        (error: unknown) => port1.postMessage({ error: packError(toTaskOrgError(error)) }),
-      ),
-    );
+    port1.on('message', async ({ id, index, ids }: ChunkRequest) => {
+      try {
+        const chunks = await (snapshots[index] as SnapshotSource).fetch(ids, signal);
+        onFetched?.(chunks.reduce((sum, { length }) => sum + length, 0));
+        port1.postMessage({ id, chunks } satisfies ChunkReply);
+      } catch (error) {
+        port1.postMessage({ id, error: packError(toTaskOrgError(error)) } satisfies ChunkReply);
+      }
+    });
     const call: Call = { ...query, snapshots: snapshots.map(({ fetch: _, ...one }) => one), port: port2 };
     const end = (): void => {
       this.#calls--;

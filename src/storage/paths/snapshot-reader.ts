@@ -28,6 +28,8 @@ export const isInside = (path: string, top: string): boolean => top === '' || is
 export const pathIn = (part: string, path: string): string =>
   bytesOfName(path.slice(part.length + 1)).toString('latin1');
 
+const isIntact = (id: ChunkId, stored: Uint8Array): boolean => hash('sha256', stored, 'buffer').equals(chunkDigest(id));
+
 /** Least recently used first. Chunks are named by their content, so all snapshots share it. */
 const cache = new Map<string, { readonly value: unknown; readonly bytes: number }>();
 let cachedBytes = 0;
@@ -74,14 +76,21 @@ export class SnapshotReader {
   /** The verified stored forms of at most `perFetch` chunks. */
   async fetch(ids: readonly ChunkId[]): Promise<Map<ChunkId, Uint8Array>> {
     const all = ids.length === 0 ? [] : await this.#fetch(ids);
-    return new Map(
-      ids.map((id, i) => {
-        const stored = all[i];
-        if (stored === undefined || !hash('sha256', stored, 'buffer').equals(chunkDigest(id)))
-          throw new TaskOrgError('internal', `chunk ${id} of the backup is damaged`, { hint: 'use another backup' });
-        return [id, stored];
-      }),
-    );
+    const verified = new Map<ChunkId, Uint8Array>();
+    for (const [i, id] of ids.entries()) {
+      const stored = all[i];
+      verified.set(id, stored !== undefined && isIntact(id, stored) ? stored : await this.#fetchAgain(id));
+    }
+    return verified;
+  }
+
+  /** A false report of damage would send the owner to an older backup. */
+  async #fetchAgain(id: ChunkId): Promise<Uint8Array> {
+    const [stored] = await this.#fetch([id]);
+    if (stored === undefined)
+      throw new TaskOrgError('internal', `chunk ${id} of the backup was not delivered`, { hint: 'try again' });
+    if (isIntact(id, stored)) return stored;
+    throw new TaskOrgError('internal', `chunk ${id} of the backup is damaged`, { hint: 'use another backup' });
   }
 
   open(stored: Uint8Array): Uint8Array {

@@ -1,7 +1,7 @@
-import { once } from 'node:events';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import { unpackError } from '#adapters/worker/messages.ts';
+import { type packError, unpackError } from '#adapters/worker/messages.ts';
 import { Moved, serve } from '#adapters/worker/serve.ts';
+import { PendingRequests } from '#driver/pending-requests.ts';
 import type { ChunkId } from '#model/backups.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
@@ -10,12 +10,13 @@ import { PAGE_ROWS, type SnapshotView } from '#model/snapshot-paths.ts';
 import { findMissing, type LivePart, moveIn } from './add-missing.ts';
 import { planWithDatabases } from './databases.ts';
 import { extract, graft, type Scope } from './graft.ts';
-import { deleted, type OpenSnapshot, versions } from './history.ts';
+import { deleted, type OpenSnapshot, type Restored, versions } from './history.ts';
 import { contents, differences, entries, lookUp } from './queries.ts';
 import { SnapshotReader } from './snapshot-reader.ts';
 import { type Paging, sortedPage } from './sorted-page.ts';
 
-// The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks, one batch at a time.
+// The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks.
+// A call can have several requests pending, and their replies come in any order.
 
 export interface SnapshotRef {
   /** Only `versions` and `deleted` need it. */
@@ -31,6 +32,8 @@ export interface Query extends Pick<Scope, 'exact'>, Paging {
   readonly search?: string | undefined;
   readonly deletes?: boolean | undefined;
   readonly live?: LivePart;
+  /** For `deleted`. */
+  readonly restored?: readonly Restored[] | undefined;
   /** For `extract`: the path in the result. */
   readonly to?: string | undefined;
   /** For `contents`: keeps hard links, holes and extended attributes. */
@@ -41,18 +44,32 @@ export interface Query extends Pick<Scope, 'exact'>, Paging {
 
 export type Call = Query & { readonly snapshots: readonly SnapshotRef[]; readonly port: MessagePort };
 
+export interface ChunkRequest {
+  readonly id: number;
+  /** Of the snapshot in the call. */
+  readonly index: number;
+  readonly ids: readonly ChunkId[];
+}
+
+export type ChunkReply =
+  | { readonly id: number; readonly chunks: readonly Uint8Array[] }
+  | { readonly id: number; readonly error: ReturnType<typeof packError> };
+
 const options = (workerData as { options: ChunkFilesOptions }).options;
 
-const open = ({ snapshots, port }: Call, signal: AbortSignal): OpenSnapshot[] =>
-  snapshots.map(({ view, root, dataKeys = options.dataKeys }, index) => ({
+function open({ snapshots, port }: Call, signal: AbortSignal): OpenSnapshot[] {
+  const pending = new PendingRequests<readonly Uint8Array[]>();
+  port.on('message', (reply: ChunkReply) =>
+    'error' in reply ? pending.reject(reply.id, unpackError(reply.error)) : pending.resolve(reply.id, reply.chunks),
+  );
+  signal.addEventListener('abort', () => pending.close(signal.reason));
+  return snapshots.map(({ view, root, dataKeys = options.dataKeys }, index) => ({
     view: view as SnapshotView,
-    reader: new SnapshotReader(root, dataKeys, async (ids) => {
-      port.postMessage({ index, ids });
-      const [{ chunks, error }] = await once(port, 'message', { signal });
-      if (error) throw unpackError(error);
-      return chunks;
-    }),
+    reader: new SnapshotReader(root, dataKeys, (ids) =>
+      pending.request((id) => port.postMessage({ id, index, ids } satisfies ChunkRequest)),
+    ),
   }));
+}
 
 /** For a method that takes one snapshot or two. */
 const reading =
@@ -87,7 +104,7 @@ const methods = {
   }),
   differences: reading(({ path, after, limit }, older, newer) => pageOf(differences(older, newer, path, after), limit)),
   versions: (call: Call, signal: AbortSignal) => versions(open(call, signal), call.path),
-  deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path, call),
+  deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path, call, call.restored),
   contents: reading(async function* ({ path, isExact, maxBytes }, one) {
     for await (const item of contents(one, path, isExact, maxBytes)) {
       // A piece is copied, because others share its buffer.

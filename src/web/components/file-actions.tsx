@@ -7,6 +7,7 @@ import {
   hasPictureName,
   RESTORE_VERBS,
   splitsDatabase,
+  withRestoreProgress,
 } from '#features/data/backup-files/text.ts';
 import { bytes, dateTime } from '../format.ts';
 import { call, request, v1 } from '../state/api.ts';
@@ -171,14 +172,20 @@ export function RestoreFiles({
   onDone?: () => void;
 }) {
   const [{ set, name }] = all;
+  const [progress, setProgress] = useState('');
   const run = async (form: FormData) => {
     if (!form.has('shown')) throw new Error('Nothing is restored until this dialog shows what would change.');
-    const done = noteChange(await restore(set, JSON.parse(String(form.get('shown')))));
+    const done = await withRestoreProgress(
+      restore(set, JSON.parse(String(form.get('shown')))),
+      (signal) => call('GET', v1`/volumes/${set}/restore-progress`, undefined, signal),
+      setProgress,
+    ).finally(() => setProgress(''));
+    noteChange(done);
     const kept = describeKept(done, Number(form.get('added')));
     if (kept !== undefined) throw new Error(kept);
     onDone?.();
     if (!done.isLive) return { ...done, outcome: () => awaitData(done.set) };
-    // The listings show the newest backup, which lacks the file so far.
+    // The other listings show the newest backup, which lacks the file so far.
     const [, task = '', slot = 0] = /^(.*)\.(\d+)$/.exec(done.set) ?? [];
     call('POST', v1`/tasks/${task}/backup?slot=${slot}`).then(noteChange, () => {});
     return done;
@@ -186,6 +193,7 @@ export function RestoreFiles({
   return (
     <Action label={label} done={all.length > 1 ? `${all.length} entries are back` : `${name} is back`} run={run}>
       <Plan all={all} />
+      {progress && <p role="status">Restoring: {progress}</p>}
     </Action>
   );
 }

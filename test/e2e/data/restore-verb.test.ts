@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { apiSocket } from '#chaos/scenario/peer-command.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { ApiClient } from '#client/api-client.ts';
-import type { RestorePlan } from '#features/data/backup-files/schemas.ts';
+import type { RestorePlan, Versions } from '#features/data/backup-files/schemas.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { PATIENT } from '#test/fixtures/environment.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
@@ -73,6 +73,31 @@ test('a missing folder comes back while the task runs, and a name that it has ta
   await expect(cluster.call(3, 'POST', '/v1/volumes/plain/restore-files', body)).rejects.toThrow('without a restart');
   expect(await ok(`backup restore plain ${backup} -y`)).toContain('gets the data at its next start');
   expect(await ok('restore plain')).toContain(backup);
+});
+
+test('a restored file leaves the deleted entries on every peer while backups fail, and returns with its next deletion', async () => {
+  const blocked = join(cluster.dir, 'backups-blocked');
+  const backup = { ...ON_NODE1.backup, before: ['test', '!', '-e', blocked] };
+  await cluster.fleet.submit(sleeper('gallery', { ...ON_NODE1, backup, volumes: ['data:/data'] }));
+  await cluster.untilRunning(2, 'gallery');
+  const [cat, dog] = ['cat', 'dog'].map((name) => join(cluster.dataDir(1), 'volumes/gallery.0/data', name));
+  for (const file of [cat, dog]) fs.writeFileSync(file as string, 'photo');
+  await backUp('gallery');
+  for (const file of [cat, dog]) fs.rmSync(file as string);
+  await backUp('gallery');
+  const deletedOn = async (peer: number) =>
+    (await cluster.call<Versions>(peer, 'GET', '/v1/volumes/gallery/deleted?path=/data')).items.map(({ path }) => path);
+
+  fs.writeFileSync(blocked, '');
+  await ok('restore -y gallery:/data/cat');
+  for (const peer of [1, 3]) expect(await deletedOn(peer)).toEqual(['volume/data/dog']);
+  expect(await ok('volume files gallery --deleted')).not.toContain('/data/cat');
+  expect(await cluster.call(3, 'GET', '/v1/volumes/gallery/restore-progress')).toEqual({ progress: '' });
+
+  fs.rmSync(cat as string);
+  fs.rmSync(blocked);
+  await backUp('gallery');
+  expect(await deletedOn(3)).toEqual(['volume/data/cat', 'volume/data/dog']);
 });
 
 test('the error for a path that a backup lacks names the cause, and the path as it was given', async () => {

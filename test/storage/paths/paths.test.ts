@@ -278,3 +278,22 @@ it('finds versions and deleted entries, and says when a backup cannot be read', 
   ]);
   for (const { warnings } of found) expect(warnings).toEqual(['1 of the backups could not be searched: no holder']);
 });
+
+it('leaves what was restored since the newest backup out of the deleted entries', async () => {
+  const history = [{}, { cat: '', 'trip/a': '', 'trip/b': '' }, { cat: '', 'trip/a': '' }];
+  const snapshots = await Promise.all(
+    history.map(async (files, i) => ({
+      reader: await snapshot(treeOf(files as Record<string, string>)),
+      view: { id: `${i}`, kind: 'backup', at: 0, newest: i === 0 } as const,
+    })),
+  );
+  async function after(path: string, backup: string): Promise<string[]> {
+    const { items, total } = await deleted(snapshots, 'work', { sort: 'name' }, [{ path, backup }]);
+    expect(total).toBe(items.length);
+    return items.map((one) => one.path);
+  }
+  expect(await after('work/cat', '2')).toEqual(['work/trip']);
+  expect(await after('work/trip', '1')).toEqual(['work/cat']);
+  expect(await after('work/trip', '2')).toEqual(['work/cat', 'work/trip/b']);
+  expect(await after('work/trip/b', '1')).toEqual(['work/cat', 'work/trip/a']);
+});

@@ -103,6 +103,9 @@ export type Differences = Static<typeof Differences>;
 export const Versions = Type.Object({ ...pageOf(Version), total, warnings });
 export type Versions = Static<typeof Versions>;
 
+export const RestoreProgress = Type.Object({ progress: Text('the present step; empty if there is none') });
+export type RestoreProgress = Static<typeof RestoreProgress>;
+
 export const RestorePlan = Type.Object({
   set: Type.String(),
   counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),

@@ -14,6 +14,7 @@ import { type BackupService, VolumeParam as params } from '#features/data/backup
 import type { FeatureContext } from '#features/context.ts';
 import type { OffsiteReader } from '#features/data/offsite/service.ts';
 import * as Schemas from './schemas.ts';
+import { METHOD_ACTIVITY } from './service/activity.ts';
 import { LiveRestores, METHOD_ADD_MISSING } from './service/live-restore.ts';
 import { findPlace, mountPointsOf, mountsOf } from './service/places.ts';
 import { type FilesContext, restorePaths } from './service/restore.ts';
@@ -26,7 +27,9 @@ const BYTES = 'application/octet-stream';
 const reading = <Query extends TSchema>(summary: string, answer: object, querystring: Query, audit = false) =>
   route('operator', summary, answer, { params, querystring, audit });
 
-function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: FilesContext): void {
+function listingRoutes(app: Routes, ctx: FilesContext): void {
+  const { snapshots, views, live } = ctx;
+  const { peer } = ctx.driver;
   /** Throws invalid_input for a path outside the volumes, or for a cursor of another listing. */
   function findPath(volume: string, query: { readonly path?: string; readonly after?: string }) {
     const place = findPlace(peer, volume, query.path);
@@ -97,11 +100,19 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
       async ({ params: { volume }, query }, reply) => {
         const signal = whileWaited(reply);
         const { slot, path } = findPath(volume, query);
-        const { all, warnings } = await snapshots.all(slot, query.offsite, signal);
-        const found = await snapshots.call(method, all, { ...query, path }, signal);
+        const restored = method === 'deleted' ? (await live.activity.of(ctx, slot, signal)).restored : [];
+        // The records are read again, because a backup that ends meanwhile takes its paths out of `restored`.
+        const { all, warnings } = await snapshots.all(findPlace(peer, volume).slot, query.offsite, signal);
+        const found = await snapshots.call(method, all, { ...query, path, restored }, signal);
         return { ...found, warnings: [...warnings, ...found.warnings] };
       },
     );
+
+  app.get(
+    '/volumes/:volume/restore-progress',
+    route('operator', 'The progress of a restore without a restart', Schemas.RestoreProgress, { params }),
+    ({ params: { volume } }, reply) => live.activity.of(ctx, findPlace(peer, volume).slot, whileWaited(reply)),
+  );
 
   async function sendContent(volume: string, query: Schemas.ContentQuery, reply: FastifyReply, onlyPictures = false) {
     const signal = whileWaited(reply);
@@ -144,8 +155,10 @@ export function createFileService(
   const snapshots = new Snapshots(blobs, offsite);
   const live = new LiveRestores(deps, blobs, snapshots, backup);
   return {
-    onRequest: (method, payload, signal) =>
-      method === METHOD_ADD_MISSING ? blobs.paths.writing(() => live.answer(payload, signal)) : undefined,
+    onRequest: (method, payload, signal) => {
+      if (method === METHOD_ACTIVITY) return live.started.promise.then((api) => live.activity.answer(api, payload));
+      return method === METHOD_ADD_MISSING ? blobs.paths.writing(() => live.answer(payload, signal)) : undefined;
+    },
     start: (api) => live.started.resolve(api),
     stop: () => live.close(),
     routes: (app, api) => {

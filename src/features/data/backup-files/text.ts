@@ -2,6 +2,7 @@ import { describeCost } from '#model/restore-cost-text.ts';
 import type { MountPoint, RestorePlan, RestoreRequest } from './schemas.ts';
 
 export { MAX_SELECTED } from './limits.ts';
+export { withRestoreProgress } from './progress.ts';
 
 export const hasPictureName = (path: string): boolean => /\.(jpe?g|png|gif|webp|avif|heic)$/i.test(path);
 

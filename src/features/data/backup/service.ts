@@ -45,7 +45,7 @@ export { importIntoSlot } from './routes/import-slot.ts';
 export { captureArchive } from './routes/uploads.ts';
 export { graftOntoNewest, partsIn, planOnNewest, storeCopies, type WriterContext } from './service/import-files.ts';
 export { VolumeParam } from './routes/volumes.ts';
-export type { StackLookups, TakeLiveSnapshot };
+export type { RunningPart, StackLookups, TakeLiveSnapshot };
 export type { MountedVolumes } from './service/context.ts';
 export type { VolumeData } from './service/volume-data.ts';
 export type { AgentDrills } from './service/start-drills.ts';

@@ -8,6 +8,7 @@ import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings, utcTime } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
+import { withRestoreProgress } from '../progress.ts';
 import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
 import { changesAnything, confirmationOf, describeKept, describePlan, RESTORE_VERBS, splitsDatabase } from '../text.ts';
 import { chooseSnapshot, describeFile, type Flags, noBackup, type Place, placeOf, volumesIn } from './place.ts';
@@ -57,7 +58,11 @@ async function carryOut(place: Place, text: string, plan: RestorePlan, request: 
   if (flags.dryRun || (!changesAnything(plan) && plan.warnings.length === 0)) return;
   await confirm('Go on?', flags.yes);
   note('Restoring...');
-  const done = await post(place, request);
+  const done = await withRestoreProgress(
+    post(place, request),
+    (signal) => place.client.get(`${place.base}/restore-progress`, signal),
+    (step) => note(`${place.task}: ${step}`),
+  );
   printWarnings(done.warnings.filter((one) => !plan.warnings.includes(one)));
   const kept = describeKept(done, plan.counts.added);
   if (kept !== undefined)

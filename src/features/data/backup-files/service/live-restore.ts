@@ -5,6 +5,7 @@ import { newestBackup } from '#model/backups.ts';
 import { readMessage } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { partOf } from '#model/data-paths.ts';
+import { formatBytes } from '#model/human-units.ts';
 import { LIMITS } from '#model/limits.ts';
 import { checker, DataSetIdSchema } from '#model/record-schemas.ts';
 import { Difference } from '#model/snapshot-paths.ts';
@@ -13,8 +14,9 @@ import { expectRoomToAdd } from '#services/api/restore-plan.ts';
 import { findSlot, type SlotData } from '#services/api/views-data.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
 import { SnapshotPaths } from '#storage/paths/snapshot-paths.ts';
-import type { BackupService } from '#features/data/backup/service.ts';
+import type { BackupService, RunningPart } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { RestoreActivity } from './activity.ts';
 import type { Snapshots } from './snapshots.ts';
 
 // Adds missing entries to the data of a running task, on the machine that runs it. README.md has the steps.
@@ -44,6 +46,7 @@ const checkAnswer = checker(Type.Object({ found: Type.Optional(Found) }));
 
 export class LiveRestores {
   readonly started = Promise.withResolvers<ApiContext>();
+  readonly activity: RestoreActivity;
   readonly #ctx: FeatureContext;
   readonly #blobs: AgentBlobs;
   readonly #snapshots: Snapshots;
@@ -52,6 +55,7 @@ export class LiveRestores {
   readonly #paths: SnapshotPaths;
 
   constructor(ctx: FeatureContext, blobs: AgentBlobs, snapshots: Snapshots, backup: BackupService) {
+    this.activity = new RestoreActivity(ctx);
     this.#ctx = ctx;
     this.#blobs = blobs;
     this.#snapshots = snapshots;
@@ -86,7 +90,9 @@ export class LiveRestores {
 
   #addHere({ set, path, backup, dryRun }: Request, outer: AbortSignal): Promise<Found | undefined> {
     const name = partOf(path);
-    return this.#backup.withRunningPart(set, name, outer, async ({ directory, stage, signal, confirm }) => {
+    const { steps } = this.activity;
+    const add = async ({ directory, stage, signal, confirm }: RunningPart): Promise<Found | undefined> => {
+      steps.set(set, () => 'looking for what is missing');
       const api = await this.started.promise;
       const slot = findSlot(this.#ctx.driver.peer, set);
       const source = await this.#snapshots.find(slot, backup, signal);
@@ -96,21 +102,29 @@ export class LiveRestores {
       if (planned.touchesDatabase) return undefined;
       if (dryRun || planned.added === 0) return planned;
       await expectRoomToAdd(api, set, planned.bytes, planned.added);
-      const { root, missing } = await this.#paths.call('extractMissing', both, query, signal);
+      let fetchedBytes = 0;
+      steps.set(set, () => `fetching the backup's data: ${formatBytes(fetchedBytes)} so far`);
+      const onFetched = (bytes: number): void => void (fetchedBytes += bytes);
+      const { root, missing } = await this.#paths.call('extractMissing', both, query, signal, onFetched);
       if (missing.touchesDatabase) return undefined;
       if (missing.added === 0) return missing;
       // The chunks may have taken space on the same disk.
       await expectRoomToAdd(api, set, missing.bytes, missing.added);
       const staged = join(await stage(), 'tree');
-      await this.#blobs.trees.restore(root, [{ name, path: staged }], signal, { background: true });
+      const onStart = (share: () => number): void =>
+        void steps.set(set, () => `writing ${formatBytes(missing.bytes)}: ${Math.floor(100 * share())} %`);
+      await this.#blobs.trees.restore(root, [{ name, path: staged }], signal, { background: true, onStart });
+      steps.set(set, () => 'moving the files into place');
       await confirm();
       signal.throwIfAborted();
       const { left, taken } = await this.#paths.call('moveIn', [], { ...query, path: staged }, NEVER);
       // If the slot has moved meanwhile, its new machine may lack the files.
       await confirm();
+      this.activity.noteRestored(set, { path, backup: source.view.id });
       const kept = taken.map((one) => `${name}/${one}`);
       const items = missing.items.filter((one) => !kept.includes(one.path));
       return { ...missing, added: Math.max(0, missing.added - left), items, kept: [...kept, ...missing.kept] };
-    });
+    };
+    return this.#backup.withRunningPart(set, name, outer, (part) => add(part).finally(() => steps.delete(set)));
   }
 }
