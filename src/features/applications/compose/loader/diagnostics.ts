@@ -1,14 +1,27 @@
 import { relative } from 'node:path';
 import { type FieldIssue, TaskOrgError } from '#model/errors.ts';
 import { MAX_ISSUES } from '#model/schema-check.ts';
+import { shortList } from '#model/short-list.ts';
 import { ValueError, type Variables } from './interpolate.ts';
 
 /** `FILE:LINE: KEY`, computed only when a message needs it. */
-export type Location = (() => string) & { readonly place?: () => Pick<FieldIssue, 'file' | 'line' | 'column'> };
+export type Location = (() => string) & {
+  readonly place?: () => Pick<FieldIssue, 'file' | 'line' | 'column'>;
+  /** The key's path in its document, such as `services.web.ports[0]`. */
+  readonly key?: string;
+};
 
 /** All files of a project with their variables filled in, in characters. */
 const MAX_PROJECT_SIZE = 32 * 1024 * 1024;
 const MAX_WARNINGS = 1000;
+const UNSET_SHOWN = 5;
+
+const isWithinKey = (key: string, outer: string): boolean =>
+  key.startsWith(outer) && /^($|[.[])/.test(key.slice(outer.length));
+
+/** Whether a value at the key `used` can cause an error at `key`. A whole service or section has too many values to blame one. */
+const canCause = (used: string, key: string): boolean =>
+  isWithinKey(key, used) || (isWithinKey(used, key) && key.split('.').length > 2);
 
 /** Collects a project's errors and warnings, and remembers where each key was written. */
 export class Diagnostics {
@@ -18,6 +31,7 @@ export class Diagnostics {
   /** The names that were looked up, whether or not they are set. */
   readonly usedVariables = new Set<string>();
   readonly #errors: FieldIssue[] = [];
+  readonly #unsetUses: { readonly key: string; readonly name: string }[] = [];
   readonly #keys = new WeakMap<object, Map<string, Location>>();
   readonly #directory: string;
   readonly #maxSize: number;
@@ -36,7 +50,7 @@ export class Diagnostics {
   /** `line` is computed only when a message needs it. */
   at(path: string, line: () => number, { key = '', column }: { key?: string; column?: number } = {}): Location {
     const place = () => ({ file: relative(this.#directory, path), line: line(), ...(column && { column }) });
-    return Object.assign(() => `${this.fileName(path)}:${line()}${key && `: ${key}`}`, { place });
+    return Object.assign(() => `${this.fileName(path)}:${line()}${key && `: ${key}`}`, { place, key });
   }
 
   variable(variables: Variables, name: string): string | undefined {
@@ -60,7 +74,12 @@ export class Diagnostics {
   }
 
   error(where: Location, message: string): void {
-    this.#errors.push({ path: where(), message, ...where.place?.() });
+    const { key = '' } = where;
+    const unset = [...new Set(this.#unsetUses.flatMap((use) => (canCause(use.key, key) ? use.name : [])))];
+    const [subject, step] =
+      unset.length > 1 ? ['variables', 'are not set; set them'] : ['variable', 'is not set; set it'];
+    const cause = unset.length > 0 ? `. The ${subject} ${shortList(unset, UNSET_SHOWN)} ${step} in .env` : '';
+    this.#errors.push({ path: where(), message: message + cause, ...where.place?.() });
     if (this.#errors.length >= MAX_ISSUES) this.throwErrors();
   }
 
@@ -69,6 +88,7 @@ export class Diagnostics {
   }
 
   unsetVariable(where: Location, name: string): void {
+    if (where.key && this.#unsetUses.length < MAX_WARNINGS) this.#unsetUses.push({ key: where.key, name });
     if (this.unsetVariables.has(name) || this.unsetVariables.size >= MAX_WARNINGS) return;
     this.warn(where, `the variable ${name} is not set; using an empty value (write $$ for a literal $)`);
     this.unsetVariables.set(name, where());
