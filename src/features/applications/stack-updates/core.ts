@@ -14,6 +14,7 @@ import { activeUpdates, earlierSpecs, editedSpecs, stackUpdates, updateSchedules
 import { updateOperations } from './core/operations.ts';
 
 export { beginEdit } from './core/commands.ts';
+export { pauseWarnings } from './core/pause-warnings.ts';
 export { isStopped, pausedUpdate } from './core/plan.ts';
 export { adviseAfter, describeCommit, describeUpdate } from './core/text.ts';
 

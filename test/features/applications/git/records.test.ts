@@ -4,7 +4,7 @@ import { dumpState } from '#core/state/snapshot.ts';
 import { checkDeployment } from '#features/applications/compose/core.ts';
 import { needsComparison, revisionOf, windowAt } from '#features/applications/git/core/link-state.ts';
 import { type Comparison, decide } from '#features/applications/git/core/verdict.ts';
-import { viewLink } from '#features/applications/git/core/views.ts';
+import { viewLink, viewLinkInDetail } from '#features/applications/git/core/views.ts';
 import { gitProblems } from '#features/applications/git/core.ts';
 import { sealCredentials } from '#features/applications/git/credentials.ts';
 import { fetchStates, links, repositories } from '#features/applications/git/model.ts';
@@ -472,6 +472,28 @@ describe('the verdict', () => {
     });
   });
 
+  test.each<[string, (h: Home) => void, string]>([
+    ['is still in git', () => {}, 'deploy'],
+    ['is in git, but was taken down', (h) => h.down(), 'hold'],
+    ['has left git, and was taken down', (h) => [h.push({ twin: 1 }), h.down()], 'hold'],
+    [
+      'has left git, and runs on unlinked',
+      (h) => [h.push({ twin: 1 }), h.accept('git.unlink', { stack: 'shop' })],
+      'hold',
+    ],
+    ['has left git', (h) => h.push({ twin: 1 }), 'hold'],
+  ])('on a new stack with the mounts of one that %s', (_, act, action) => {
+    const h = linked();
+    h.push({ shop: 1, twin: 1 });
+    act(h);
+    const found = { after, changesTasks: true, isDrifted: false, questions: [], withheld: [], otherNames: ['shop'] };
+    const questions = expect.arrayContaining([expect.stringContaining('under the name shop')]);
+    expect(decide(h.state, 'twin', some(links.get(h.state, 'twin')), found)).toEqual({
+      action,
+      ...(action === 'hold' && { questions }),
+    });
+  });
+
   test.each<[string, Partial<Comparison>, string]>([
     ['a withheld bind', { withheld: ['./conf would lose files'] }, 'held'],
     ['what the allow-list refuses', { blocked: '/srv is not allowed' }, 'invalid'],
@@ -588,6 +610,21 @@ describe('alerts', () => {
     h.advanceClock(4 * MINUTE);
     expect([h.problems(), alertTypes(h)]).toEqual([['shop pending'], ['git.failing']]);
   });
+});
+
+test.each([
+  [{}, []],
+  [
+    { labels: { 'task-org.update': 'false', 'task-org.external-data': 'true' } },
+    ['may change data outside the cluster'],
+  ],
+  [{ binds: [{ source: '/srv/media', target: '/media', readOnly: false }] }, ['no backup holds /srv/media of app']],
+])('git show says whether a failure would pause, for %j', (app, causes) => {
+  const h = home(withApp(app));
+  h.push(1);
+  expect(viewLinkInDetail(h.state, 'shop', h.link()).notes).toEqual(
+    causes.map((cause) => expect.stringMatching(`^a failed update pauses instead of rolling back, since .*${cause}`)),
+  );
 });
 
 test('the host key of the first contact stays pinned', () => {

@@ -19,6 +19,12 @@ export const hasServices = (state: ClusterState, stack: string): boolean =>
 export const isDown = (state: ClusterState, stack: string, { deployed, existed }: Link): boolean =>
   (deployed ?? existed) !== undefined && !hasServices(state, stack);
 
+/** Git still has the stack and it is up, so a new stack that looks like it is a second instance and no renamed one. */
+export function runsFromGit(state: ClusterState, stack: string): boolean {
+  const link = links.get(state, stack);
+  return link !== undefined && !link.isMissing && hasServices(state, stack);
+}
+
 /** It changes with each deployment, whoever makes it. */
 export const revisionOf = (state: ClusterState, stack: string): number => stacks.get(state, stack)?.revision ?? 0;
 

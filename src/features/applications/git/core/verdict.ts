@@ -2,7 +2,7 @@ import { digestOf } from '#core/state/stable.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { pausedUpdate } from '#features/applications/stack-updates/core.ts';
 import { type Deployed, fitted, GIT_LIMITS, type Link } from '../model.ts';
-import { hasServices, linksOf, policyOf, revisionOf } from './link-state.ts';
+import { hasServices, linksOf, policyOf, revisionOf, runsFromGit } from './link-state.ts';
 
 // Decides what becomes of a stack once its files in git have been compared with the cluster.
 
@@ -22,6 +22,8 @@ export interface Comparison {
   readonly irreversible?: string | undefined;
   /** What a token that is limited to the repository's stacks could not deploy. */
   readonly privilege?: string | undefined;
+  /** For a new stack: the names under which the cluster has data for the same mounts. */
+  readonly otherNames?: readonly string[];
   /** The machines on which Docker has a project of this name. */
   readonly underDocker?: readonly string[];
 }
@@ -70,6 +72,10 @@ function questionsAboutTasks(state: ClusterState, stack: string, link: Link, fou
       'its last update is paused, and may have converted the data',
     irreversible !== undefined && `${irreversible}, so it would be deployed as by up, without a rollback of the stack`,
     privilege !== undefined && `it needs more rights than a push has: ${privilege}`,
+    ...(found.otherNames ?? []).map(
+      (name) =>
+        !runsFromGit(state, name) && `it would start without the data that the cluster has under the name ${name}`,
+    ),
     ...found.questions,
   ];
 }

@@ -1,5 +1,10 @@
 import type { ClusterState } from '#core/state/types.ts';
-import { describeCommit, describeUpdate, pausedUpdate } from '#features/applications/stack-updates/core.ts';
+import {
+  describeCommit,
+  describeUpdate,
+  pausedUpdate,
+  pauseWarnings,
+} from '#features/applications/stack-updates/core.ts';
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
 import { fetchStates, type Link, links, repositories } from '../model.ts';
 import type { LinkView } from '../schemas.ts';
@@ -70,6 +75,12 @@ export const viewLink = (state: ClusterState, stack: string, link: Link): LinkVi
   ...{ policy: policyOf(state, link), isComparing: needsComparison(state, stack, link) },
   isRetrying: isRetrying(link),
 });
+
+/** The view of `git show`. Its further notes take too long to find for every stack of a list. */
+export function viewLinkInDetail(state: ClusterState, stack: string, link: Link): LinkView {
+  const view = viewLink(state, stack, link);
+  return { ...view, notes: [...view.notes, ...pauseWarnings(state, stack)] };
+}
 
 export interface GitProblem {
   /** Of a stack or a repository. */

@@ -134,12 +134,12 @@ export async function compare({ source, known, deployed, choices }: Requests['co
     isDrifted: isEdited && presentAt(paths) !== stored,
     questions: [
       ...(unset.length > 0 ? [`neither git nor the cluster sets ${shortList(unset, NAMES_SHOWN)}`] : []),
-      ...others.map((name) => `it would start without the data that the cluster has under the name ${name}`),
       ...[...binds.questions, ...asked, ...edit.renamed, ...(edit.abandoned ? [edit.abandoned] : [])],
     ].map(inRepository),
     withheld: deliveries.flatMap(({ isWithheld, lines }) =>
       isWithheld ? lines.join('; ').replace(/^warning: /, '') : [],
     ),
+    otherNames: others,
     blocked: plan.blocked,
     irreversible: plan.irreversible,
     difference:

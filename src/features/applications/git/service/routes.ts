@@ -8,7 +8,7 @@ import { StackParams } from '#features/applications/compose/schemas.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
 import { approve, importLink, setPolicy, unlink } from '../core/links.ts';
 import { putRepository, removeRepository, requestPoll } from '../core/repositories.ts';
-import { viewLink } from '../core/views.ts';
+import { viewLink, viewLinkInDetail } from '../core/views.ts';
 import { openDifference } from '../credentials.ts';
 import { fetchStates, GIT_VERSION, Link, links, Policy, RepositoryName, repositories } from '../model.ts';
 import { Approval, GitView, LinkDetail, NewRepository, RepositoryChange, RepositoryView } from '../schemas.ts';
@@ -90,7 +90,7 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
           hint: 'task-org git ls lists those that do',
         });
       const difference = link.difference && openDifference(api.dataKeys, name, link.difference);
-      return { ...viewLink(state(), name, link), ...(difference && { difference }) };
+      return { ...viewLinkInDetail(state(), name, link), ...(difference && { difference }) };
     },
   );
   app.post(

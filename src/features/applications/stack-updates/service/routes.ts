@@ -9,14 +9,8 @@ import { route, type Routes } from '#services/api/openapi.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
 import { firstFiring } from '#features/compute/jobs/core.ts';
 import { beginUpdate, rollBackUpdate, scheduleUpdates } from '../core/commands.ts';
-import {
-  reversibleUpdate,
-  serviceName,
-  servicesOf,
-  whyDataIsUncovered,
-  whyExcluded,
-  writesData,
-} from '../core/plan.ts';
+import { pauseWarnings } from '../core/pause-warnings.ts';
+import { reversibleUpdate, serviceName, servicesOf, whyExcluded } from '../core/plan.ts';
 import {
   activeUpdates,
   endedUpdates,
@@ -30,13 +24,8 @@ import {
   type UpdateView,
   updateSchedules,
 } from '../model.ts';
-import { adviseAfter, describeElsewhere, describeUpdate } from '../core/text.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
-import type { TaskRecord } from '#model/records.ts';
+import { adviseAfter, describeUpdate } from '../core/text.ts';
 import { whyNotUndoable } from '../core/edits.ts';
-import { needsPolicy } from '../core/lent-policies.ts';
-import { dataElsewhere, exposureOf, heldBack } from '../core/reach.ts';
 
 export function viewUpdate(stack: string, update: Update, isLatest: boolean): UpdateView {
   const { id, state, startedAt, isScheduled, changes, applied, edit } = update;
@@ -45,27 +34,6 @@ export function viewUpdate(stack: string, update: Update, isLatest: boolean): Up
   const edits = edit?.changes.filter(({ service }) => service !== '');
   const files = edits && { edits, ...(edit?.commit && { commit: edit.commit }) };
   return { id, state, summary, startedAt, isScheduled, changes, backups, ...files };
-}
-
-/** Lists why a failed update would pause, assuming that every service that can be updated gets a new image. */
-function pauseCauses(state: ClusterState, tasks: readonly TaskRecord[]): string[] {
-  const updated = tasks.filter((task) => task.spec.service !== undefined && whyExcluded(task) === undefined);
-  const elsewhere = clusterSupports(state, OPERATIONS_VERSION) && dataElsewhere(state, updated);
-  if (elsewhere) return [`since it may change ${describeElsewhere(elsewhere.map(({ spec }) => spec.name))}`];
-  const uncovered = whyDataIsUncovered(
-    state,
-    tasks.filter((task) => !needsPolicy(state, task)),
-  );
-  if (uncovered) return [`since ${uncovered}`];
-  const { delayed } = heldBack(
-    state,
-    tasks,
-    updated.map(({ spec }) => spec.name),
-  );
-  return tasks.flatMap((task) => {
-    const exposure = tasks.some(writesData) && !delayed.includes(task.spec.name) && exposureOf(state, task);
-    return exposure ? `since clients reach ${serviceName(task)} through ${exposure}` : [];
-  });
 }
 
 function viewUpdates(state: ClusterState, stack: string): UpdatesView {
@@ -84,7 +52,7 @@ function viewUpdates(state: ClusterState, stack: string): UpdatesView {
       const reason = whyExcluded(task);
       return reason === undefined ? [] : { service: serviceName(task), reason };
     }),
-    warnings: pauseCauses(state, tasks).map((why) => `a failed update pauses instead of rolling back, ${why}`),
+    warnings: pauseWarnings(state, stack, (task) => whyExcluded(task) === undefined),
   };
 }
 
