@@ -49,6 +49,25 @@ export const MIN_SPAN_MS = 500;
 export const completedAt = ({ at, spanMs = 0 }: { readonly at: number; readonly spanMs?: number }): number =>
   at + spanMs;
 
+/**
+ * The snapshot that `--at` chooses: the one that is listed with exactly this time, even a branch, or else the last one of `kind`
+ * whose `timeOf` is not later. Listings show `completedAt`.
+ */
+export function snapshotAt<T extends { readonly kind: string; readonly at: number; readonly spanMs?: number }>(
+  snapshots: readonly T[],
+  atMs: number,
+  timeOf: typeof completedAt,
+  kind: T['kind'] = 'backup',
+): T | undefined {
+  const newestFirst = snapshots.toSorted((a, b) => b.at - a.at);
+  const listed = newestFirst.filter((one) => completedAt(one) === atMs);
+  return (
+    listed.find((one) => one.kind === kind) ??
+    listed[0] ??
+    newestFirst.find((one) => one.kind === kind && timeOf(one) <= atMs)
+  );
+}
+
 /** One snapshot of a slot's data, committed once its chunks are durable on `holders`. */
 export interface BackupRecord extends TakenBackup {
   /** Kept until it is released, because later backups may be bad. */

@@ -1,6 +1,7 @@
 import { parseDurationMs } from './human-units.ts';
 
-// The dates that people type. A time without a zone is always local. Released commands differ in the rest, which a DateRule states.
+// The dates that we print, and the exact ones that people type. A time without a zone is always local.
+// Released commands differ in the rest, which a DateRule states.
 
 export interface DateRule {
   /** The instant that a date without a time means. */
@@ -43,4 +44,23 @@ export function parseAgeOrDate(text: string, nowMs: number, rule: DateRule): num
   const ageMs = parseDurationMs(text.trim().replace(/ ago$/, ''));
   const atMs = ageMs === undefined ? parseDate(text, rule) : Math.max(0, nowMs - ageMs);
   return atMs === undefined ? undefined : Math.floor(atMs);
+}
+
+const LENGTHS = { minute: 16, second: 19, millisecond: 23 } as const;
+export type TimeUnit = keyof typeof LENGTHS;
+
+/** Minutes by which the local time is ahead of UTC at that instant. */
+export const localOffset = (at: number): number => 0 - Math.round(new Date(at).getTimezoneOffset());
+
+/**
+ * `2026-05-31 08:00:00.250 UTC`, or with an offset `2026-05-31 10:00:00.250 +02:00`, which parseDate reads back in any zone.
+ * The time of a backup needs its milliseconds, because a shorter one lies before it.
+ */
+export function formatTime(
+  at: number,
+  { unit = 'millisecond', offsetMinutes = 0 }: { unit?: TimeUnit; offsetMinutes?: number } = {},
+): string {
+  const clock = new Date(at + offsetMinutes * 60_000).toISOString().slice(0, LENGTHS[unit]).replace('T', ' ');
+  const offset = new Date(Math.abs(offsetMinutes) * 60_000).toISOString().slice(11, 16);
+  return `${clock} ${offsetMinutes === 0 ? 'UTC' : `${offsetMinutes < 0 ? '-' : '+'}${offset}`}`;
 }

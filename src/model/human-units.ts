@@ -60,7 +60,7 @@ export function formatBytes(bytes: number): string {
 
 /** `45 seconds`, `36 hours`, `9 days`. */
 export function formatAge(ms: number): string {
-  const s = Math.max(0, Math.round(ms / 1000));
+  const s = Math.max(0, Math.floor(ms / 1000));
   const [n, unit] =
     s < 60
       ? [s, 'second']

@@ -1,30 +1,28 @@
-import { type Command, InvalidArgumentError } from 'commander';
-import { type DateRule, parseDate } from '#model/dates.ts';
+import type { Command } from 'commander';
+import { parseDate } from '#model/dates.ts';
 import { parseDurationMs } from '#model/human-units.ts';
+import { readsBounds, type TimeRule } from './point-in-time.ts';
 
 // `--since` and `--until` of logs, with Docker's meanings. The client filters lines by their timestamps.
 
-const DOCKER_DATES: DateRule = { day: 'start', dayZone: 'local' };
-
-/** The value of `--since` or `--until` in epoch milliseconds: an age, a date, or Unix time in seconds. */
-export function parseLogTime(text: string, nowMs: number): number {
-  if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000;
-  const ageMs = parseDurationMs(text.replace(/^-/, ''));
-  const at = ageMs === undefined ? parseDate(text, DOCKER_DATES) : nowMs + (text.startsWith('-') ? ageMs : -ageMs);
-  if (at === undefined)
-    throw new InvalidArgumentError('expected an age such as 42m, a time such as 2026-01-31T12:00:00Z, or Unix seconds');
-  return at;
-}
+export const LOG_TIMES: TimeRule = {
+  day: 'start',
+  dayZone: 'local',
+  // Unix seconds, a negative age, and a line's timestamp, which keeps its fraction of a millisecond.
+  ownForms(text, nowMs) {
+    if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000;
+    const aheadMs = text.startsWith('-') ? parseDurationMs(text.slice(1)) : undefined;
+    return aheadMs === undefined ? parseDate(text, LOG_TIMES) : nowMs + aheadMs;
+  },
+};
 
 export function addWindowOptions(command: Command): Command {
-  const time = (text: string): number => parseLogTime(text, Date.now());
-  return command
+  return readsBounds(command, LOG_TIMES)
     .option(
       '--since <time>',
       'only lines from this time on: an age such as 42m, or 2026-01-31T12:00:00Z; local without a zone',
-      time,
     )
-    .option('--until <time>', 'only lines up to this time, written as for --since', time);
+    .option('--until <time>', 'only lines up to this time, written as for --since');
 }
 
 export interface TimeWindow {
@@ -39,7 +37,7 @@ export function timeFilter({ since, until, timestamps }: TimeWindow): (line: str
   let isInside = false;
   return (line) => {
     const [stamp = ''] = line.split(' ', 1);
-    const at = parseDate(stamp, DOCKER_DATES);
+    const at = parseDate(stamp, LOG_TIMES);
     // Without a time, it is the rest of a very long line.
     if (at === undefined) return isInside ? line : undefined;
     isInside = at >= (since ?? 0) && (!until || at <= until);

@@ -1,3 +1,4 @@
+import { formatTime, type TimeUnit } from '#model/dates.ts';
 import { type FieldIssue, TaskOrgError } from '#model/errors.ts';
 import { formatAge } from '#model/human-units.ts';
 import { shortList } from '#model/short-list.ts';
@@ -157,10 +158,9 @@ export function bytes(n: number): string {
 }
 
 export { shortId } from '#model/terminal-text.ts';
-/** For text that names the zone itself. */
-export const utcTime = (epochMs: number): string => new Date(epochMs).toISOString().replace('T', ' ').replace('Z', '');
-/** In UTC. A terminal shows the zone, because a flag would take the time for local without it. */
-export const time = (epochMs: number): string => `${utcTime(epochMs)}${process.stdout.isTTY ? 'Z' : ''}`;
+/** For a column. The zone is attached, so that it is no further field for a script that splits the line at spaces. */
+export const time = (epochMs: number, unit: TimeUnit = 'millisecond'): string =>
+  formatTime(epochMs, { unit }).replace(' UTC', 'Z');
 
 /** Prints an error the way a person can act on, and gives the exit code. */
 export function printError(error: unknown): number {

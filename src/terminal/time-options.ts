@@ -1,17 +1,5 @@
 import { InvalidArgumentError } from 'commander';
-import { parseAgeOrDate, SEARCH_DATES } from '#model/dates.ts';
 import { formatDuration, parseDurationMs } from '#model/human-units.ts';
-
-/** Parses an age such as `10m`, or a date, into epoch milliseconds. */
-export function pastTime(text: string): number {
-  const at = parseAgeOrDate(text, Date.now(), SEARCH_DATES);
-  if (at === undefined)
-    throw new InvalidArgumentError('expected an age such as 10m, or a date such as 2026-01-31T12:00Z');
-  return Math.max(0, at);
-}
-
-/** What `pastTime` accepts, for a flag's help. */
-export const AGE_OR_DATE = 'an age, or a date; without a zone, a time is local and a date alone is 00:00 UTC';
 
 /** Parses a duration into whole seconds, rounded up. A bare number is seconds. */
 export const wholeSeconds =

@@ -1,3 +1,5 @@
+import { completedAt } from '#model/backups.ts';
+import { formatTime, localOffset, type TimeUnit } from '#model/dates.ts';
 import { formatBytes, formatDuration } from '#model/human-units.ts';
 import { cluster } from './state/cluster.ts';
 
@@ -9,15 +11,19 @@ export const duration = (ms: Amount): string =>
   ms == null ? NONE : formatDuration(Number(Math.max(0, Math.round(ms)).toPrecision(3)));
 export const percent = (share: number): string => `${Math.round(share * 100)}%`;
 export const count = (n: number, noun: string): string => `${n.toLocaleString()} ${noun}${n === 1 ? '' : 's'}`;
-export const dateTime = (at: number): string =>
-  new Date(at).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
+/** In the browser's zone, with its offset, so that the command line reads it as the same instant anywhere. */
+export const dateTime = (at: number, unit: TimeUnit = 'second'): string =>
+  formatTime(at, { unit, offsetMinutes: localOffset(at) });
+/** The time with which `restore --at` chooses this backup. */
+export const backupTime = (backup: Parameters<typeof completedAt>[0]): string =>
+  dateTime(completedAt(backup), 'millisecond');
 
-/** By the peer's clock, which the browser's may differ from. */
+/** By the peer's clock, which the browser's may differ from. It is rounded down, so that `--at` does not choose an older backup. */
 export function age(at: number): string {
-  const seconds = Math.max(0, Math.ceil(((cluster.value?.now ?? Date.now()) - at) / 1000));
+  const seconds = Math.max(0, Math.floor(((cluster.value?.now ?? Date.now()) - at) / 1000));
   if (seconds < 120) return `${seconds}s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)}m`;
-  return seconds < 172_800 ? `${Math.round(seconds / 3600)}h` : `${Math.round(seconds / 86_400)}d`;
+  if (seconds < 7200) return `${Math.floor(seconds / 60)}m`;
+  return seconds < 172_800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86_400)}d`;
 }
 
 export const ago = (at: Amount): string => (at == null ? NONE : `${age(at)} ago`);

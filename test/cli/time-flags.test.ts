@@ -7,7 +7,7 @@ const below = (command: Command): Command[] => [command, ...command.commands.fla
 const flags = below(await wholeProgram()).flatMap((command) =>
   command.options
     .filter((one) => one.required)
-    .map((option) => ({ name: `${pathOf(command)} ${option.long}`, option })),
+    .map((option) => ({ name: `${pathOf(command)} ${option.long}`, command, option })),
 );
 const durations = flags.filter(({ option }) => option.flags.endsWith('<duration>'));
 const dates = flags.filter(({ option }) => /--(since|until|at) <(?!duration)/.test(option.flags));
@@ -49,12 +49,19 @@ it('rounds a duration up to whole seconds, within the range', () => {
     expect(() => wholeSeconds(1, 600)(text), text).toThrow('from 1s to 10m');
 });
 
-it('every date flag states its zone, takes an offset, and refuses an impossible date', () => {
+it('every date flag states its zone, takes an offset, and refuses an impossible date', async () => {
   expect(dates.length).toBeGreaterThan(12);
-  for (const { name, option } of dates) {
+  for (const { name, command, option } of dates) {
     expect(option.description, name).toMatch(/zone|as for --since/);
-    if (option.parseArg === undefined) continue;
-    expect(option.parseArg('2026-05-31T10:00+02:00', 0), name).toBe(Date.UTC(2026, 4, 31, 8));
-    expect(() => option.parseArg?.('2026-02-30', 0), name).toThrow('expected an age');
+    // These read the text in their actions.
+    if (option.long === '--at' || name.includes('code search')) continue;
+    const operands = command.registeredArguments.filter((one) => one.required).map(() => 'web');
+    const read = async (text: string): Promise<unknown> => {
+      await command.action(() => {}).parseAsync([...operands, `${option.long}`, text], { from: 'user' });
+      return command.getOptionValue(option.name());
+    };
+    expect(await read('2026-05-31T10:00+02:00'), name).toBe(Date.UTC(2026, 4, 31, 8));
+    expect(await read('31 May 2026 at 8am UTC'), name).toBe(Date.UTC(2026, 4, 31, 8));
+    await expect(read('2026-02-30'), name).rejects.toThrow('expected an age');
   }
 });

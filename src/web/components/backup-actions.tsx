@@ -1,14 +1,14 @@
 import { describeCost } from '#model/restore-cost-text.ts';
 import type { RestoreCost } from '#model/restore-needs.ts';
 import type { RestoreView } from '#services/api/schemas-data.ts';
-import { dateTime } from '../format.ts';
+import { backupTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useQuery } from '../state/query.ts';
 import { awaitData } from '../state/restored-data.ts';
 import { Action } from './forms.tsx';
 
 interface Props {
-  backup: { set: string; id: string; at: number; kind: string; pinned?: boolean; newest: boolean };
+  backup: { set: string; id: string; at: number; spanMs?: number; kind: string; pinned?: boolean; newest: boolean };
   onDone?: <T>(result: T) => T;
 }
 
@@ -18,7 +18,8 @@ function Cost({ set, id }: Pick<Props['backup'], 'set' | 'id'>) {
 }
 
 /** Returns all data to a backup, or discards a branch or a manual backup. */
-export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, onDone }: Props) {
+export function BackupActions({ backup, onDone }: Props) {
+  const { set, id, kind, pinned, newest } = backup;
   const isBranch = kind === 'branch';
   return (
     <>
@@ -33,7 +34,8 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
         }
       >
         <p>
-          Return all data of {set} to {dateTime(at)}? A running task restarts. Its current data is kept as a branch.
+          Return all data of {set} to {backupTime(backup)}? A running task restarts. Its current data is kept as a
+          branch.
         </p>
         <Cost set={set} id={id} />
       </Action>
@@ -45,7 +47,7 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
           run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=true`).then(onDone)}
         >
           <p>
-            Delete the {kind} of {dateTime(at)}? The present data stays.{' '}
+            Delete the {kind} of {backupTime(backup)}? The present data stays.{' '}
             {isBranch && pinned
               ? 'So does the manual backup with this data.'
               : `What only this ${kind} has cannot be recovered.`}

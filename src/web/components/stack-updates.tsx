@@ -1,7 +1,7 @@
 import type { UpdatesView } from '#features/applications/stack-updates/model.ts';
 import { shortImageId } from '#model/image-reference.ts';
 import { zoneWarning } from '#model/typed-values.ts';
-import { ago, NONE } from '../format.ts';
+import { ago, dateTime, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
@@ -74,7 +74,7 @@ export function StackUpdates({ stack }: { stack: string }) {
       <p>
         {newer.length > 0 && `A newer image is available for ${newer.map(({ name }) => name).join(', ')}. `}
         {schedule?.nextAt
-          ? `Scheduled: ${schedule.cron} (${schedule.timezone}), next at ${new Date(schedule.nextAt).toLocaleString()}.`
+          ? `Scheduled: ${schedule.cron} (${schedule.timezone}), next at ${dateTime(schedule.nextAt)}.`
           : 'No updates are scheduled.'}
       </p>
       {items.length > 0 && (

@@ -204,7 +204,7 @@ function Result({ id }: { id: string }) {
           <Card title="Result">
             <Facts
               items={{
-                Submitted: dateTime(run.submittedAt),
+                Submitted: dateTime(run.submittedAt, 'millisecond'),
                 Machine: run.node,
                 Attempt: run.attempt,
                 User: run.spec.user,

@@ -12,7 +12,7 @@ import type {
 import { DownloadFile, dataChanges, describeFile, isPicture, RestoreFiles } from '../components/file-actions.tsx';
 import { FileRow, type Row, SelectAll } from '../components/file-rows.tsx';
 import { Empty, Loaded, Notice } from '../components/layout.tsx';
-import { dateTime } from '../format.ts';
+import { backupTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { type Query, useQuery } from '../state/query.ts';
 import { href, route, useParam } from '../state/router.ts';
@@ -48,11 +48,11 @@ export function useFiles<T>(set: string, what: string, query: Record<string, str
   return useQuery(v1`/volumes/${set}/${what}` + given(query), { everyMs: Number.POSITIVE_INFINITY, load });
 }
 
-export const describeSnapshot = ({ id, kind, at, newest, pinned }: SnapshotView): string =>
-  newest
-    ? 'Now'
-    : dateTime(at) +
-      { backup: pinned ? ' (manual)' : '', branch: ' (branch)', offsite: ` (${id.split('@')[0]})` }[kind];
+export function describeSnapshot(snapshot: SnapshotView): string {
+  const { id, kind, newest, pinned } = snapshot;
+  const notes = { backup: pinned ? ' (manual)' : '', branch: ' (branch)', offsite: ` (${id.split('@')[0]})` };
+  return newest ? 'Now' : backupTime(snapshot) + notes[kind];
+}
 
 const nameIn = ({ path, name }: Place, file: FileView): string => file.path.slice(path.length + 1) || name;
 

@@ -9,7 +9,7 @@ import { Badge, Card, Facts, StateWithReason } from '../components/layout.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
 import { Replication } from '../components/replication.tsx';
 import { LoadedTable } from '../components/table.tsx';
-import { ago, bytes, count, dateTime, NONE } from '../format.ts';
+import { ago, backupTime, bytes, count, dateTime, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useList } from '../state/query.ts';
 import { href } from '../state/router.ts';
@@ -51,7 +51,7 @@ function BackupList({ task }: { task: TaskView }) {
         id={(one) => `${one.set}${one.id}${one.kind}`}
         empty="No backups."
         columns={{
-          Taken: (one) => dateTime(one.at),
+          Taken: backupTime,
           Replica: (one) => one.slot,
           Kind: (one) => (
             <>

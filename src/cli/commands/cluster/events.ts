@@ -1,17 +1,10 @@
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
-import { parseAgeOrDate, SEARCH_DATES } from '#model/dates.ts';
-import { TaskOrgError } from '#model/errors.ts';
+import { SEARCH_DATES } from '#model/dates.ts';
 import type { EventView } from '#services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { print, time } from '#terminal/output.ts';
-import { AGE_OR_DATE } from '#terminal/time-options.ts';
-
-function since(text: string | undefined): number {
-  const at = text === undefined ? 0 : parseAgeOrDate(text, Date.now(), { ...SEARCH_DATES, otherForms: /./ });
-  if (at !== undefined) return at;
-  throw new TaskOrgError('invalid_input', `--since ${text}: expected a duration such as 10m, or a date`);
-}
+import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
 
 export function eventsCommand(program: Command): void {
   const command = program
@@ -21,14 +14,15 @@ export function eventsCommand(program: Command): void {
     .option('--since <when>', `only events since ${AGE_OR_DATE}`)
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org events -f', 'task-org events --since 10m'));
-  clientAction(command, async (client, options: { follow?: boolean; since?: string; format?: string }) => {
+  readsBounds(command, { ...SEARCH_DATES, otherForms: /./ });
+  clientAction(command, async (client, options: { follow?: boolean; since?: number; format?: string }) => {
     const show = (e: EventView): void =>
       print(
         options.format === 'json'
           ? JSON.stringify(e)
           : `${time(e.at)}  ${e.type.padEnd(16)} ${e.subject}  ${e.message}`,
       );
-    const path = `/v1/events?since=${since(options.since)}`;
+    const path = `/v1/events?since=${options.since ?? 0}`;
     if (!options.follow) {
       for (const e of (await client.get<{ items: EventView[] }>(path)).items) show(e);
       return;

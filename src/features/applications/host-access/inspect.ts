@@ -5,6 +5,7 @@ import { type Static, Type } from 'typebox';
 import { type MountEntry, readMounts } from '#adapters/host/mounts.ts';
 import { readText } from '#adapters/host/sysfs.ts';
 import { isMachinePath } from '#model/bind-imports.ts';
+import { formatTime } from '#model/dates.ts';
 import { PATH_KINDS } from '#model/host-paths.ts';
 import { Str } from '#model/record-schemas.ts';
 import type { ShareReport } from '#model/shares.ts';
@@ -111,6 +112,5 @@ export async function inspectPath(path: string): Promise<PathState> {
   const count = file.entries;
   const entries = count === 1 ? '1 entry' : `${count}${count === MAX_COUNTED ? ' or more' : ''} entries`;
   const what = file.isFile ? 'a file' : count === undefined ? 'unreadable' : entries;
-  const changed = new Date(file.changedMs).toISOString().slice(0, 16).replace('T', ' ');
-  return { ...known, summary: `${what}, changed ${changed} UTC` };
+  return { ...known, summary: `${what}, changed ${formatTime(file.changedMs, { unit: 'minute' })}` };
 }

@@ -5,6 +5,7 @@ import { peerName } from '#core/state/peer-name.ts';
 import { tieBreakerOf } from '#core/state/tie-breaker.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { storeOf } from '#core/tie-breaker/procedures.ts';
+import { formatTime } from '#model/dates.ts';
 import { shortList } from '#model/short-list.ts';
 import type { NodeId } from '#model/ids.ts';
 import { SET_TIE_BREAKER, type TieBreakerFact, type TieBreakerView } from '#model/tie-breaker.ts';
@@ -91,9 +92,7 @@ function stopReason({ self, partner, store }: Pair): Report | undefined {
 function reportWaiting(peer: PeerView, { self, partner, store }: Pair): Report {
   const { membership, mayVote } = peer.consensus();
   const lostAt = self.fact?.pairing === membership.pairing ? self.fact?.lostAt : undefined;
-  const since = lostAt
-    ? `since ${new Date(lostAt).toISOString().slice(0, 19).replace('T', ' ')} UTC`
-    : 'since they last met';
+  const since = lostAt ? `since ${formatTime(lostAt, { unit: 'second' })}` : 'since they last met';
   const next = `start or reconnect ${partner.name}; if it is gone for good: ${RECOVER}`;
   const atStake = `all that ${partner.name} has done ${since}: changes of tasks, their writes to volumes, and backups`;
   const mayTakeOver = isPaired(membership) && membership.outgoing === null && self.fact?.state !== 'lost' && mayVote;

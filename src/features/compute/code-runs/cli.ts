@@ -1,8 +1,10 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
 import { queryString } from '#client/query-string.ts';
+import { parseAgeOrDate, SEARCH_DATES } from '#model/dates.ts';
 import { clientAction, collect, examples, forEachName, formatOption, whole, wideOption } from '#terminal/command.ts';
 import { type Column, note, print, printList, time } from '#terminal/output.ts';
+import { readBound } from '#terminal/point-in-time.ts';
 import { LANGUAGE_NAMES } from './document.ts';
 import { COMPARISONS, FILE_NAMES, STATUSES, TAR_NAMES } from './model.ts';
 import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from './schemas.ts';
@@ -110,6 +112,12 @@ const COLUMNS: readonly Column<RunView>[] = [
   { title: 'RESULT', value: describeRun, width: 72 },
 ];
 
+/** The peer reads the exact forms itself, in its own zone. */
+async function boundFor(flag: string, text: string | undefined): Promise<string | undefined> {
+  if (!text || parseAgeOrDate(text, 0, SEARCH_DATES) !== undefined) return text;
+  return new Date(await readBound(flag, text, SEARCH_DATES)).toISOString();
+}
+
 function searchCommand(code: Command): void {
   const command = wideOption(code.command('search'))
     .description('list runs by id, user, status and time')
@@ -128,7 +136,8 @@ function searchCommand(code: Command): void {
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code search --status run-failed --since 1h'));
   clientAction(command, async (client, options: Options) => {
-    const { id, user, status, since, until, order, limit, page } = options;
+    const { id, user, status, order, limit, page } = options;
+    const [since, until] = [await boundFor('--since', options.since), await boundFor('--until', options.until)];
     const query = queryString({ id, user, status, since, until, order, limit, page });
     const found = await client.get<RunPage>(`/v1/code${query}`);
     printList(found, COLUMNS, (run) => run.id, options);

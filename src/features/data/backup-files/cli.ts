@@ -1,10 +1,11 @@
 import { posix } from 'node:path';
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
+import { completedAt } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
-import { print, printWarnings, shortId, utcTime } from '#terminal/output.ts';
+import { print, printWarnings, shortId, time } from '#terminal/output.ts';
 import { chooseSnapshot, describeFile, type Flags, LATEST, type Place, placeOf, volumesIn } from './cli/place.ts';
 import { restoreWithRestart } from './cli/restore.ts';
 import { type Differences, type Entries, type FileView, type MountPoint, PAGE_ROWS, type Versions } from './schemas.ts';
@@ -23,8 +24,8 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
       });
     for (const one of items) {
       const { lastSeen } = one;
-      const seen = lastSeen.newest ? 'present' : `${lastSeen.kind} ${utcTime(lastSeen.at)}`;
-      show(one, lastSeen.kind === 'offsite' ? one.backup : shortId(one.backup), seen.padEnd(31));
+      const seen = lastSeen.newest ? 'present' : `${lastSeen.kind} ${time(completedAt(lastSeen))}`;
+      show(one, lastSeen.kind === 'offsite' ? one.backup : shortId(one.backup), seen.padEnd(32));
     }
     return printWarnings(warnings);
   }

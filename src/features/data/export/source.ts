@@ -1,13 +1,12 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
-import { parseAgeOrDate } from '#model/dates.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { isStoreUrl } from '#model/store-location.ts';
 import { NAME_PATTERN } from '#model/task-spec.ts';
 import type { ObjectStore } from '#ports/object-store.ts';
 import { hasConnectionOptions, readConnection } from '#terminal/connection-options.ts';
-import { notePointInTime } from '#terminal/point-in-time.ts';
+import { readPointInTime, type TimeRule } from '#terminal/point-in-time.ts';
 import { type ClusterChoice, chooseCluster, describeClusters } from './choose-cluster.ts';
 import { readKeyFile } from './cli/recovery-key-file.ts';
 import type { SourceFlags } from './cli/source-options.ts';
@@ -15,7 +14,7 @@ import type { Manifest } from './manifest.ts';
 import { includesKey, parseRecoveryKey } from './recovery-key.ts';
 import { directoryStore } from './repository/directory-store.ts';
 import { ignoreDamaged } from './repository/header.ts';
-import { clusterOf, timeOf as timeIn } from './repository/manifests.ts';
+import { clusterOf, timeOf } from './repository/manifests.ts';
 import { openRepository } from './repository/repository.ts';
 import type { Repository, RepositoryReader, Snapshot } from './repository/types.ts';
 
@@ -90,8 +89,7 @@ export async function openSource(
   openTarget: OpenTarget,
   isForLostCluster = false,
 ): Promise<Source> {
-  const at = options.atMs ?? (options.at === undefined ? undefined : timeOf(options.at, Date.now()));
-  if (at !== undefined && options.at !== undefined) notePointInTime(options.at, at);
+  const at = options.atMs ?? (options.at === undefined ? undefined : await readPointInTime(options.at, SNAPSHOT_TIMES));
   const location = await openLocation(client, from, options, openTarget);
   try {
     const own = async (): Promise<string> => (await client.get<{ clusterId: string }>('/v1/version')).clusterId;
@@ -124,10 +122,10 @@ export async function openSnapshot(
   const index = sound.findIndex(({ about }) => at === undefined || about.at <= at);
   const chosen = sound[index];
   const skipped = broken.filter(
-    ({ name }) => name > (chosen?.name ?? '') && timeIn(name) <= (at ?? Number.POSITIVE_INFINITY),
+    ({ name }) => name > (chosen?.name ?? '') && timeOf(name) <= (at ?? Number.POSITIVE_INFINITY),
   );
   // If the very snapshot that was asked for is unreadable, fail instead of restoring an older one.
-  const wanted = skipped.find(({ name }) => at === undefined || chosen === undefined || timeIn(name) === at);
+  const wanted = skipped.find(({ name }) => at === undefined || chosen === undefined || timeOf(name) === at);
   if (wanted !== undefined) throw wanted.error;
   if (chosen === undefined)
     throw new TaskOrgError(
@@ -200,12 +198,4 @@ const noKey = (message: string): TaskOrgError =>
   });
 
 /** A snapshot's id is its time. Unlike in `restore`, a date alone means the end of that day in UTC, as it always has. */
-export function timeOf(text: string, nowMs: number): number {
-  const atMs = parseAgeOrDate(text, nowMs, { day: 'end', dayZone: 'utc', otherForms: /./ });
-  if (atMs !== undefined) return atMs;
-  throw new TaskOrgError(
-    'invalid_input',
-    `--at ${text}: expected a time such as 2026-05-31T08:00Z, an age such as 2h, or a snapshot's id`,
-    { hint: 'task-org backup exports DIR and task-org offsite snapshots list them' },
-  );
-}
+export const SNAPSHOT_TIMES: TimeRule = { day: 'end', dayZone: 'utc', otherForms: /./ };

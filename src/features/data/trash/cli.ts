@@ -1,9 +1,10 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
+import { formatTime } from '#model/dates.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { noteFreedSpace } from '#terminal/freed-space.ts';
-import { age, type Column, type Listing, note, print, printList, printWarnings, utcTime } from '#terminal/output.ts';
+import { age, type Column, type Listing, note, print, printList, printWarnings } from '#terminal/output.ts';
 import { restoreFromTrashCommand } from '#terminal/trash-note.ts';
 import type { TrashRestore, TrashView } from './schemas.ts';
 import { describeContents, describeRestore, LIVE_FOLDERS_HINT } from './text.ts';
@@ -34,7 +35,7 @@ const COLUMNS: Column<TrashView>[] = [
   { title: 'NAME', value: ({ name }) => name },
   { title: 'KIND', value: ({ kind }) => kind },
   { title: 'DELETED', value: ({ at }) => age(at) },
-  { title: 'KEPT UNTIL', value: ({ expiresAt }) => `${utcTime(expiresAt).slice(0, 16)} UTC` },
+  { title: 'KEPT UNTIL', value: ({ expiresAt }) => formatTime(expiresAt, { unit: 'minute' }) },
   { title: 'DATA', value: describeContents },
 ];
 

@@ -4,6 +4,7 @@ import { unescape as decodePercent } from 'node:querystring';
 import { domainToASCII } from 'node:url';
 import { createTransport, type NodemailerError } from 'nodemailer';
 import { knownAddresses } from '#adapters/host/known-addresses.ts';
+import { formatTime } from '#model/dates.ts';
 import { describeNetworkError } from '#model/network-errors.ts';
 import { DeliveryError, LoginRefused, quoteReceiver } from './delivery-error.ts';
 import { type Notification, withoutControls } from './formats.ts';
@@ -49,10 +50,10 @@ export function composeMail(
     `Alert: ${one.alert.type}`,
     ...(one.status === 'firing' ? [`Next: ${nextStep(one.alert)}`] : []),
   ]);
-  const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ');
+  const time = formatTime(at, { unit: 'second' });
   // People know a cluster by its machines.
   const names = `${machines.slice(0, 5).join(', ')}${machines.length > 5 ? ', ...' : ''}`;
-  paragraphs.push([`Cluster: ${names} (id ${clusterId})`, `Sent: ${time} UTC by ${sender}`]);
+  paragraphs.push([`Cluster: ${names} (id ${clusterId})`, `Sent: ${time} by ${sender}`]);
   return {
     subject: others.length > 0 ? `${short} (and ${others.length} more)` : short,
     text: paragraphs.map((lines) => `${lines.map(withoutControls).join('\n')}\n`).join('\n'),

@@ -2,8 +2,8 @@ import { Argument, type Command, Option } from 'commander';
 import { queryString } from '#client/query-string.ts';
 import { toCsv } from '#model/csv.ts';
 import { clientAction, examples, whole, wideOption } from '#terminal/command.ts';
-import { bytes, printList, printWarnings, utcTime } from '#terminal/output.ts';
-import { AGE_OR_DATE, pastTime } from '#terminal/time-options.ts';
+import { bytes, printList, printWarnings, time } from '#terminal/output.ts';
+import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
 import { MAX_ROWS, TABLES, type Table, type TelemetryPage, type TelemetryQuery } from './schemas.ts';
 
 type Row = Record<string, string | number | null>;
@@ -11,7 +11,7 @@ const LEADING = ['timestamp', 'node', 'task', 'handler_ID'];
 
 function show(column: string, value: Row[string] = null): string {
   if (value === null) return '-';
-  if (column === 'timestamp') return utcTime(Number(value) * 1000).slice(0, 19);
+  if (column === 'timestamp') return time(Number(value) * 1000, 'second');
   return column === 'mem_total' || column === 'mem_used' ? bytes(Number(value)) : String(value);
 }
 
@@ -21,8 +21,8 @@ export function telemetryCommand(program: Command): void {
     .addArgument(new Argument('[table]', 'default: sys_info, or proc_info with --task').choices(Object.keys(TABLES)))
     .option('--node <node>', 'only this machine, alive or not')
     .option('--task <task>', 'only this task')
-    .option('--since <when>', `${AGE_OR_DATE} (default: 15m)`, pastTime)
-    .option('--until <when>', 'an age or a date, as for --since (default: now)', pastTime)
+    .option('--since <when>', `${AGE_OR_DATE} (default: 15m)`)
+    .option('--until <when>', 'an age or a date, as for --since (default: now)')
     .addOption(new Option('--resolution <step>', 'default: the finest that is kept').choices(['raw', '1m', '15m']))
     .option('-n, --limit <rows>', 'only the newest rows', whole(1, MAX_ROWS))
     .addOption(new Option('--format <format>', 'output format').choices(['table', 'json', 'csv']).default('table'))
@@ -31,7 +31,7 @@ export function telemetryCommand(program: Command): void {
       examples('task-org telemetry --node node2', 'task-org telemetry --task web --since 6h --format csv'),
     );
   clientAction(
-    command,
+    readsBounds(command),
     async (client, named: Table | undefined, options: Omit<TelemetryQuery, 'format'> & { format: string }) => {
       const { node, task, since, until, resolution, limit, format } = options;
       const table = named ?? (task === undefined ? 'sys_info' : 'proc_info');

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
+import { formatTime } from '#model/dates.ts';
 import { clientAction, examples, listOptions } from '#terminal/command.ts';
-import { applyFilters, type Listing, type ListOptions, note, printList, utcTime } from '#terminal/output.ts';
+import { applyFilters, type Listing, type ListOptions, note, printList } from '#terminal/output.ts';
 import { certificateCommands } from './cli/certificates.ts';
 import { configureCommand } from './cli/configure.ts';
 import type { DomainView } from './schemas.ts';
@@ -28,7 +29,7 @@ function lsCommand(domain: Command): void {
         { title: 'CERTIFICATE', value: certificateText },
         {
           title: 'EXPIRES',
-          value: ({ certificate }) => (certificate ? utcTime(certificate.notAfter).slice(0, 10) : ''),
+          value: ({ certificate }) => (certificate ? formatTime(certificate.notAfter).slice(0, 10) : ''),
         },
       ],
       (one) => one.domain,
@@ -45,7 +46,7 @@ function lsCommand(domain: Command): void {
     const retries = applyFilters(listing.items, options.filter).flatMap(({ failure }) => failure?.retryAt ?? []);
     if (retries.length > 0)
       note(
-        `next attempt at a certificate: ${utcTime(Math.min(...retries)).slice(0, 19)} UTC; task-org domain retry starts it now`,
+        `next attempt at a certificate: ${formatTime(Math.min(...retries), { unit: 'second' })}; task-org domain retry starts it now`,
       );
   });
 }

@@ -2,22 +2,24 @@ import { expect, it, vi } from 'vitest';
 import { dockerBuildFlags } from '#features/applications/compose/cli/build-command.ts';
 import { selectRows } from '#features/applications/compose/cli/listings.ts';
 import { formatLine, wantsColor } from '#features/applications/compose/cli/log-lines.ts';
-import { parseLogTime, timeFilter } from '#terminal/log-window.ts';
+import { LOG_TIMES, timeFilter } from '#terminal/log-window.ts';
+import { parseTime } from '#terminal/point-in-time.ts';
 import { publishedAddress } from '#features/applications/compose/cli/port.ts';
 import type { Replica } from '#features/applications/compose/cli/replicas.ts';
 import { decimalSize } from '#features/applications/compose/cli/sizes.ts';
 
 const NOON = Date.UTC(2026, 0, 31, 12);
 
-it('reads the times of --since as Docker does, without a zone as local time', () => {
+it('reads the times of --since as Docker does, without a zone as local time', async () => {
+  const read = async (text: string): Promise<number> => (await parseTime('--since', text, LOG_TIMES, NOON)).atMs - NOON;
   vi.stubEnv('TZ', 'Asia/Tokyo');
   const texts = ['1h30m', '-10s', '1769860800', '1769860800.5', '2026-01-31T12:00:00.25Z', '2026-01-31T13+01:00'];
-  expect(texts.map((text) => parseLogTime(text, NOON) - NOON)).toEqual([-5_400_000, 10_000, 0, 500, 250, 0]);
-  expect(parseLogTime('2026-01-31T21:00', 0)).toBe(NOON);
-  expect(parseLogTime('2026-02-01', 0)).toBe(NOON + 3 * 3_600_000);
+  expect(await Promise.all(texts.map(read))).toEqual([-5_400_000, 10_000, 0, 500, 250, 0]);
+  expect(await read('2026-01-31T21:00')).toBe(0);
+  expect(await read('2026-02-01')).toBe(3 * 3_600_000);
   vi.unstubAllEnvs();
-  for (const text of ['', 'yesterday', '2026-02-30', '2026-13-01', '2026-01-31T25:00'])
-    expect(() => parseLogTime(text, NOON), text).toThrow('expected an age');
+  for (const text of ['', '2026-02-30', '2026-13-01', '2026-01-31T25:00'])
+    await expect(read(text), text).rejects.toThrow('expected an age');
 });
 
 it('keeps the lines inside the window, and removes the timestamps that only the filter needed', () => {

@@ -4,7 +4,6 @@ import { usersOf } from '#features/data/restore-command/cli/outcome.ts';
 import { type Flags, readRequest, subjectOf } from '#features/data/restore-command/cli/request.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
-import { parsePointInTime } from '#terminal/point-in-time.ts';
 
 it.each<[string | undefined, Flags, string]>([
   ['db', { stack: 'shop' }, 'either db or --stack shop'],
@@ -58,10 +57,4 @@ it('the short list of a stack has the oldest and the newest backup, the manual o
   ];
   const views = kept.map((one, at) => ({ kind: 'backup', at, ...one }) as BackupView);
   expect(landmarks(views).map(({ at }) => at)).toEqual([0, 1, 3, 5]);
-});
-
-it('yesterday is the end of that local day', () => {
-  const now = new Date(2026, 2, 1, 0, 30).getTime();
-  expect(parsePointInTime('yesterday', now)).toBe(parsePointInTime('2026-02-28', now));
-  expect(parsePointInTime('now', now)).toBe(now);
 });

@@ -3,6 +3,7 @@ import { hostname } from 'node:os';
 import { basename, relative, resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { sameValue } from '#core/state/stable.ts';
+import { formatTime } from '#model/dates.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { printWarnings } from '#terminal/output.ts';
@@ -122,7 +123,7 @@ export function editCheck(client: ApiClient, name: string, options: LoadOptions,
     // A clone has variables of its own, so only its Compose files can be outdated.
     if (isFromGit(edit.by) && sameValue(composeTextsOf(local), composeTextsOf(project))) return undefined;
     answered = edit.at;
-    const when = `${new Date(edit.at).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
+    const when = formatTime(edit.at, { unit: 'minute' });
     printWarnings([
       isFromGit(edit.by)
         ? `${name} has the Compose files of ${edit.by} since ${when}, and these differ from them`

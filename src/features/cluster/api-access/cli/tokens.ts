@@ -2,7 +2,8 @@ import { type Command, Option } from 'commander';
 import { queryString } from '#client/query-string.ts';
 import { clientAction, collect, examples, listOptions } from '#terminal/command.ts';
 import { age, type Column, type ListOptions, note, print, printList, time } from '#terminal/output.ts';
-import { AGE_OR_DATE, lifetimeMs, pastTime } from '#terminal/time-options.ts';
+import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
+import { lifetimeMs } from '#terminal/time-options.ts';
 import { type ApiTokenView, type AuditEntry, type IssuedToken, ROLES } from '../model.ts';
 
 const TOKEN_COLUMNS: Column<ApiTokenView>[] = [
@@ -69,9 +70,9 @@ export function apiTokenCommands(program: Command): void {
 
 export function auditCommand(program: Command): void {
   const command = listOptions(program.command('audit').description('show who changed what'))
-    .option('--since <when>', AGE_OR_DATE, pastTime)
+    .option('--since <when>', AGE_OR_DATE)
     .addHelpText('after', examples('task-org audit --since 1d --filter user=ci'));
-  clientAction(command, async (client, options: ListOptions & { since?: number }) =>
+  clientAction(readsBounds(command), async (client, options: ListOptions & { since?: number }) =>
     printList<AuditEntry>(
       await client.get(`/v1/audit${queryString({ since: options.since })}`),
       AUDIT_COLUMNS,

@@ -4,7 +4,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { clientAction, whole, wideOption } from '#terminal/command.ts';
 import { print, printList, printTable, printWarnings } from '#terminal/output.ts';
-import { AGE_OR_DATE, pastTime } from '#terminal/time-options.ts';
+import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
 import { chainClient } from '../client.ts';
 import { HandlerProcInfo, PacketInfo, type RecordsQuery, type TracedPacket, type TraceView } from '../model/views.ts';
 import { milliseconds, sessionOption } from './options.ts';
@@ -78,10 +78,10 @@ export function traceCommand(chain: Command): void {
     .option('--sequence <number>', 'only this packet', whole(1))
     .option('-n, --limit <count>', 'newest packets (default: 100), or rows of proc_info', whole(1, 1000))
     .option('--handler <name>', 'with a table: only this handler')
-    .option('--since <when>', `with a table: ${AGE_OR_DATE}`, pastTime)
+    .option('--since <when>', `with a table: ${AGE_OR_DATE}`)
     .addOption(new Option('--format <format>', 'csv needs a table').choices(['table', 'json', 'csv']).default('table'));
   clientAction(
-    trace,
+    readsBounds(trace),
     async (
       client,
       name: string,

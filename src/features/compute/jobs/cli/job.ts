@@ -4,7 +4,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { formatDuration } from '#model/human-units.ts';
 import { clientAction, collect, examples, forEachName, formatOption, listOptions } from '#terminal/command.ts';
 import { move, MOVE_TIMEOUT_S, type MoveOptions } from '#terminal/move.ts';
-import { age, type Column, type Listing, type ListOptions, note, print, printList, utcTime } from '#terminal/output.ts';
+import { age, type Column, type Listing, type ListOptions, note, print, printList, time } from '#terminal/output.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import type { JobDetail, JobView, ScheduleView } from '../schemas.ts';
 import { logsCommand } from './logs.ts';
@@ -86,7 +86,7 @@ const SCHEDULE_COLUMNS: readonly Column<ScheduleView>[] = [
   { title: 'NAME', value: (one) => one.name },
   { title: 'SCHEDULE', value: (one) => one.cron },
   { title: 'TIME ZONE', priority: 'low', value: (one) => one.timezone },
-  { title: 'NEXT (UTC)', value: (one) => (one.nextAt === null ? 'never' : utcTime(one.nextAt)) },
+  { title: 'NEXT (UTC)', value: (one) => (one.nextAt === null ? 'never' : time(one.nextAt)) },
   { title: 'LAST JOB', value: (one) => one.lastJob ?? '' },
   { title: 'NOTE', value: (one) => one.note, width: 80 },
 ];

@@ -1,14 +1,16 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, extname, join } from 'node:path';
 import { type Command, Option } from 'commander';
+import { SEARCH_DATES } from '#model/dates.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { logWriter } from '#terminal/log-output.ts';
 import { note, print } from '#terminal/output.ts';
+import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
 import { formatTable } from '#terminal/table.ts';
 import { buildReport, type Report, reportCsv } from '../model/report.ts';
 import { reportHtml, summaryTable } from '../model/report-html.ts';
 import type { SchedulerView } from '../schemas.ts';
-import { duration } from './options.ts';
+import { DECIMAL, duration } from './options.ts';
 import { fetchJobs } from './requests.ts';
 
 const RENDERERS = { csv: reportCsv, json: (report: Report) => `${JSON.stringify(report)}\n`, html: reportHtml };
@@ -22,13 +24,17 @@ export function reportCommand(parent: Command): void {
     .option('-o, --output <path>', 'a directory for all three, or one .csv, .json or .html file (default: job-report)')
     .addOption(new Option('--format <format>', 'only this one; without --output, to standard output').choices(FORMATS))
     .option('--prefix <text>', 'only jobs whose name starts with it')
-    .option('--since <duration>', 'only jobs submitted in this time, such as 1h', duration)
+    .option('--since <when>', `only jobs submitted since ${AGE_OR_DATE}`)
     .addHelpText('after', examples('task-org job report --since 1h', 'task-org job report --format csv'));
+  readsBounds(command, {
+    ...SEARCH_DATES,
+    ownForms: (text, nowMs) => (DECIMAL.test(text) ? nowMs - duration(text) : undefined),
+  });
   clientAction(
     command,
     async (client, options: { output?: string; format?: Format; prefix?: string; since?: number }) => {
-      const { output = 'job-report', format, prefix, since = Infinity } = options;
-      const jobs = (await fetchJobs(client, prefix)).filter((job) => job.submittedAt >= Date.now() - since);
+      const { output = 'job-report', format, prefix, since = 0 } = options;
+      const jobs = (await fetchJobs(client, prefix)).filter((job) => job.submittedAt >= since);
       const { machines } = await client.get<SchedulerView>('/v1/scheduler');
       const report = buildReport(jobs, new Map(machines.map(({ name, cpus }) => [name, cpus])));
       if (report.strategies.length === 0) note('warning: no matching job has finished');

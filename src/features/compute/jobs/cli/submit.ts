@@ -4,10 +4,11 @@ import type { Command } from 'commander';
 import { Type } from 'typebox';
 import { inputName, readInput } from '#adapters/host/text-file.ts';
 import type { ApiClient } from '#client/api-client.ts';
+import { formatTime } from '#model/dates.ts';
 import { type FieldIssue, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { isRecord, MAX_ISSUES } from '#model/schema-check.ts';
 import { formatOf, readSource } from '#model/yaml-source.ts';
-import { note, print, printWarnings, utcTime } from '#terminal/output.ts';
+import { note, print, printWarnings } from '#terminal/output.ts';
 import { JobDocument } from '../model/document-schema.ts';
 import { parseJobDocument } from '../document.ts';
 import { SwarmDocument } from '../model/restful-swarm.ts';
@@ -168,7 +169,7 @@ export async function submitJobs(
     print(format === 'json' ? JSON.stringify(accepted) : accepted.name);
     printWarnings(accepted.warnings);
     if (accepted.nextAt === null) names.push(accepted.name);
-    else note(`first run at ${utcTime(accepted.nextAt)} UTC`);
+    else note(`first run at ${formatTime(accepted.nextAt)}`);
   }
   if (wait) await waitForJobs(client, names);
 }

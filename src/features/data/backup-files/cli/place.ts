@@ -1,12 +1,12 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
-import { type completedAt, type DataSetId, partsOfDataSet } from '#model/backups.ts';
+import { type completedAt, type DataSetId, partsOfDataSet, snapshotAt } from '#model/backups.ts';
 import { isBelow } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { VolumeDetail } from '#services/api/schemas-data.ts';
-import { bytes, printWarnings, utcTime } from '#terminal/output.ts';
-import { notePointInTime, parsePointInTime } from '#terminal/point-in-time.ts';
+import { bytes, printWarnings, time } from '#terminal/output.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
 import type { Entries, FileView, MountPoint, Snapshots } from '../schemas.ts';
 
 // What the commands for files share: the place that TASK:PATH names, the choice of a snapshot, and the line for an entry.
@@ -68,12 +68,9 @@ export async function chooseSnapshot(
         .catch(({ message }: Error) => printWarnings([`the latest writes are missing: ${message}`]));
     return undefined;
   }
-  const atMs = parsePointInTime(at, Date.now());
-  if (at !== LATEST) notePointInTime(at, atMs);
-  const kind = offsite ? 'offsite' : 'backup';
-  const found = items
-    .sort((a, b) => b.at - a.at)
-    .find((one) => one.kind === kind && isFrom(one.id, from) && timeOf(one) <= atMs);
+  const atMs = at === LATEST ? Date.now() : await readPointInTime(at);
+  const choices = items.filter((one) => one.kind !== 'offsite' || isFrom(one.id, from));
+  const found = snapshotAt(choices, atMs, timeOf, offsite ? 'offsite' : 'backup');
   if (found !== undefined) return found.id;
   if (items.length === 0 && !offsite) throw noBackup(set);
   throw new TaskOrgError('not_found', `${set} has no ${offsite ? 'off-site snapshot' : 'backup'} that old`, {
@@ -96,7 +93,7 @@ export function describeFile(
     mode.toString(8).padStart(4, '0'),
     `${uid}:${gid}`.padEnd(9),
     (kind === 'file' ? bytes(sizeBytes) : '-').padStart(10),
-    utcTime(modifiedAt).slice(0, -4),
+    time(modifiedAt, 'second'),
     seen.replace(/[^ -~]/gu, (one) => (escapeLine(one) === one ? one : toBytes(one))) +
       { file: '', directory: '/', link: ` -> ${target}`, other: '|' }[kind],
   ].join('  ');

@@ -1,12 +1,13 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { untilTask } from '#client/wait.ts';
 import { completedAt } from '#model/backups.ts';
+import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { note, print, printWarnings, utcTime } from '#terminal/output.ts';
+import { note, print, printWarnings } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
 import { withRestoreProgress } from '../progress.ts';
 import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
@@ -36,8 +37,8 @@ async function lastVersion({ get, path }: Place, { offsite }: Flags): Promise<Ve
   if (items[0] !== undefined) return items[0];
   const { set, items: all } = await get<Snapshots>('snapshots', { offsite });
   if (all.length === 0 && !offsite) throw noBackup(set);
-  const newest = Math.max(...all.map(({ at }) => at));
-  const age = all.length > 0 ? `; the newest, from ${utcTime(newest)} UTC, lacks what was written later` : '';
+  const newest = Math.max(...all.map(completedAt));
+  const age = all.length > 0 ? `; the newest, from ${formatTime(newest)}, lacks what was written later` : '';
   throw new TaskOrgError('not_found', `no backup has ${path}${age}`, {
     hint: offsite ? 'check the path' : 'check the path, or add --offsite',
   });

@@ -1,10 +1,11 @@
 import type { ApiClient } from '#client/api-client.ts';
+import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { VolumeView } from '#services/api/schemas-data.ts';
 import { type FetchChunks, SnapshotReader } from '#storage/paths/snapshot-reader.ts';
-import { age, note, printWarnings, utcTime } from '#terminal/output.ts';
+import { age, note, printWarnings } from '#terminal/output.ts';
 import {
   type ExportedData,
   type ExportView,
@@ -59,7 +60,7 @@ export function treeOf(source: Source, { root }: ExportedData): SnapshotReader {
   return new SnapshotReader(root, source.manifest.dataKeys, fetch, CHUNKS_PER_DOWNLOAD);
 }
 
-export const moment = (at: number): string => `${utcTime(at)} UTC (${age(at)})`;
+export const moment = (at: number): string => `${formatTime(at)} (${age(at)})`;
 
 export function noteSnapshot({ label, at, manifest, warnings }: Source): void {
   note(`From the snapshot of ${moment(at)} of cluster ${manifest.clusterId} in ${label}:`);

@@ -1,10 +1,11 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { listTrash } from '#features/data/trash/cli.ts';
 import { completedAt } from '#model/backups.ts';
+import { formatTime } from '#model/dates.ts';
 import { shortList } from '#model/short-list.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
-import { age, bytes, type Column, type Listing, note, printList, shortId, utcTime } from '#terminal/output.ts';
+import { age, bytes, type Column, type Listing, note, printList, shortId } from '#terminal/output.ts';
 import { type Flags, invalid } from './request.ts';
 
 // What `restore` lists while the user has not chosen a name or a time.
@@ -76,7 +77,7 @@ function describeKind({ kind, reason, held, pinned, newest }: BackupView): strin
 const BACKUP_COLUMNS: Column<BackupView>[] = [
   { title: 'ID', value: ({ id }) => shortId(id) },
   { title: 'TASK', value: ({ set }) => set },
-  { title: 'TIME', value: (backup) => `${utcTime(completedAt(backup))} UTC` },
+  { title: 'TIME', value: (backup) => formatTime(completedAt(backup)) },
   { title: 'AGE', value: (backup) => age(completedAt(backup)) },
   { title: 'FILES', value: ({ files }) => String(files) },
   { title: 'SIZE', value: ({ sizeBytes }) => bytes(sizeBytes) },

@@ -2,12 +2,13 @@ import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { loadBackupRestores } from '#features/data/backup/cli.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
-import { completedAt } from '#model/backups.ts';
+import { completedAt, snapshotAt } from '#model/backups.ts';
+import { formatTime } from '#model/dates.ts';
 import { hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
-import { type Listing, note, printWarnings, utcTime } from '#terminal/output.ts';
-import { notePointInTime, parsePointInTime } from '#terminal/point-in-time.ts';
+import { type Listing, note, printWarnings } from '#terminal/output.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
 import { askForChoice, namesLike, showBackups } from './choices.ts';
 import { trashedUnder, trashHint } from './from-trash.ts';
 import { optionsOf, untilRunning } from './outcome.ts';
@@ -81,12 +82,12 @@ async function findHistory(client: ApiClient, names: Names): Promise<History> {
 async function requireOldEnough(client: ApiClient, history: History, atMs: number): Promise<void> {
   const backups = history.sets.flat().filter(({ kind }) => kind !== 'branch');
   const oldestAt = Math.min(...backups.map(completedAt));
-  if (oldestAt <= atMs || backups.length === 0) return;
+  if (snapshotAt(history.sets.flat(), atMs, completedAt) || backups.length === 0) return;
   const command = `task-org restore ${argumentOf(history)}`;
   const [trashed] = await trashedUnder(client, { task: history.name });
   throw new TaskOrgError(
     'not_found',
-    `the oldest backup of ${history.name} in the cluster is from ${utcTime(oldestAt)} UTC`,
+    `the oldest backup of ${history.name} in the cluster is from ${formatTime(oldestAt)}`,
     {
       hint: trashed
         ? trashHint(trashed)
@@ -96,7 +97,7 @@ async function requireOldEnough(client: ApiClient, history: History, atMs: numbe
 }
 
 export async function restoreFromCluster(client: ApiClient, names: Names, flags: Flags): Promise<void> {
-  const atMs = flags.at === undefined ? undefined : parsePointInTime(flags.at, Date.now());
+  const atMs = flags.at === undefined ? undefined : await readPointInTime(flags.at);
   const ids = flags.backup?.split(',') ?? [];
   const history = await findHistory(client, names);
   const { kind, name } = history;
@@ -109,10 +110,7 @@ export async function restoreFromCluster(client: ApiClient, names: Names, flags:
   }
   if (kind === 'task' && ids.length + (atMs === undefined ? 0 : 1) > 1)
     throw invalid('a task takes either --at or one backup id');
-  if (atMs !== undefined) {
-    notePointInTime(`${flags.at}`, atMs);
-    await requireOldEnough(client, history, atMs);
-  }
+  if (atMs !== undefined) await requireOldEnough(client, history, atMs);
   const { restoreTask, restoreStack } = await loadBackupRestores();
   if (kind === 'stack') await restoreStack(client, name, { ids, atMs, timeOf: completedAt }, optionsOf(flags));
   else await restoreTask(client, name, atMs === undefined ? ids[0] : { atMs, timeOf: completedAt }, optionsOf(flags));

@@ -2,10 +2,11 @@ import type { ApiClient } from '#client/api-client.ts';
 import type { Source } from '#features/data/export/client.ts';
 import { chooseTarget, loadSnapshotRestores, showSnapshots, withSource } from '#features/data/offsite/cli.ts';
 import type { FeatureRestores } from '#features/restore.ts';
+import { formatTime } from '#model/dates.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { quoteWord } from '#model/shell-words.ts';
-import { note, printWarnings, utcTime } from '#terminal/output.ts';
-import { parsePointInTime } from '#terminal/point-in-time.ts';
+import { note, printWarnings } from '#terminal/output.ts';
+import { parseTime, readPointInTime, RESTORE_TIMES } from '#terminal/point-in-time.ts';
 import { askForChoice } from './choices.ts';
 import { optionsOf, untilRunning } from './outcome.ts';
 import { type Flags, invalid, type Names, type Subject, subjectOf } from './request.ts';
@@ -30,8 +31,9 @@ export async function withSnapshot(
   flags: Flags,
   work: (source: Source) => Promise<void>,
 ): Promise<void> {
-  const [target, time = flags.at] = flags.backup?.split('@') ?? [];
-  const atMs = time === undefined ? undefined : parsePointInTime(time, Date.now());
+  const [target, id] = flags.backup?.split('@') ?? [];
+  const ofId = id === undefined ? undefined : await parseTime('--backup', id, RESTORE_TIMES, Date.now());
+  const atMs = flags.at === undefined ? ofId?.atMs : await readPointInTime(flags.at);
   const location = target ?? (await locationOf(client, flags));
   if (atMs === undefined) {
     await showSnapshots(client, location, flags);
@@ -47,7 +49,7 @@ export async function withSnapshot(
     // A snapshot is dated by its start, and backs its tasks up afterwards.
     const dataAt = Math.max(...source.manifest.tasks.flatMap(({ data }) => data.map(({ at }) => at)));
     if (source.at < atMs && atMs < dataAt)
-      printWarnings([`this snapshot has data from up to ${utcTime(dataAt)} UTC, which is later than --at`]);
+      printWarnings([`this snapshot has data from up to ${formatTime(dataAt)}, which is later than --at`]);
     await work(source);
   });
 }

@@ -1,8 +1,9 @@
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
+import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, forEachName, formatOption, listOptions } from '#terminal/command.ts';
-import { type Listing, type ListOptions, note, print, printList, utcTime } from '#terminal/output.ts';
+import { type Listing, type ListOptions, note, print, printList } from '#terminal/output.ts';
 import type { CertificateView } from '../schemas.ts';
 
 const PATH = '/v1/domains/certificates';
@@ -56,7 +57,7 @@ export function certificateCommands(domain: Command): void {
         { title: 'SOURCE', value: (one) => one.source },
         { title: 'NAMES', value: (one) => one.names.join(', '), width: 48 },
         { title: 'ISSUER', value: (one) => one.issuer },
-        { title: 'EXPIRES', value: (one) => utcTime(one.notAfter).slice(0, 10) },
+        { title: 'EXPIRES', value: (one) => formatTime(one.notAfter).slice(0, 10) },
         { title: 'USED BY', value: (one) => one.domains.join(', '), width: 48 },
       ],
       (one) => one.id,

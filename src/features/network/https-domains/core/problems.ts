@@ -1,4 +1,5 @@
 import type { ClusterState } from '#core/state/types.ts';
+import { formatTime } from '#model/dates.ts';
 import type { CertificateProblem } from '#model/task-domains.ts';
 import { isActive, routesOf } from '../model.ts';
 import { rotationWarning } from './certificate-rotation.ts';
@@ -22,7 +23,7 @@ export function expiryWarning(
 ): string | undefined {
   if (certificate === undefined || !isExpiring(certificate, failure !== undefined, now)) return undefined;
   const { source, notAfter } = certificate;
-  const time = `${new Date(notAfter).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
+  const time = formatTime(notAfter, { unit: 'minute' });
   const why = source === 'own' ? 'own certificates are not renewed, so replace it' : 'it has not been renewed';
   return `its certificate ${notAfter <= now ? 'expired' : 'expires'} at ${time}; ${why}`;
 }

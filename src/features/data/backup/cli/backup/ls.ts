@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
+import { completedAt } from '#model/backups.ts';
 import { describeBackupProgress, describeCopies } from '#services/api/copies-text.ts';
 import { describeHold } from '#services/api/hold-text.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
@@ -33,7 +34,7 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
     { title: 'TASK', priority: 'key', value: (b) => b.set, width: 32 },
     { title: 'KIND', priority: 'high', value: (b) => (b.restored ? 'restored' : b.newest ? 'newest' : b.kind) },
     { title: 'HELD', priority: 'high', value: (b) => (b.held ? 'yes' : ''), isSummary: true },
-    { title: 'AGE', priority: 'high', value: (b) => age(b.at) },
+    { title: 'AGE', priority: 'high', value: (b) => age(completedAt(b)) },
     { title: 'SOURCE', priority: 'low', value: (b) => b.source, width: 24 },
     { title: 'HOLDERS', priority: 'low', value: (b) => b.holders.join(','), width: 36 },
     { title: 'COPIES', priority: 'high', value: copiesOf },

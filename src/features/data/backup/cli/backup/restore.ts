@@ -4,10 +4,10 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { RestoreView, VolumeDetail } from '#services/api/schemas-data.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { age, note, print, printWarnings, shortId, utcTime } from '#terminal/output.ts';
-import { notePointInTime, parsePointInTime } from '#terminal/point-in-time.ts';
+import { note, print, printWarnings, shortId } from '#terminal/output.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
 import { awaitData, noteCost, type RestoreOptions, stateBefore } from '#terminal/replaced-data.ts';
-import { backupAt, backupById, type Moment } from './select.ts';
+import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 import { restoreStack } from './stack.ts';
 
 /** Returns the line with the command that undoes the restore. */
@@ -35,7 +35,7 @@ export async function restoreFrom(
   const volume = await client.get<VolumeDetail>(path);
   const { id, node } = volume;
   const chosen = typeof backup === 'object' ? backupAt(volume, backup.atMs, backup.timeOf) : backupById(volume, backup);
-  note(`${id} continues from ${chosen.kind} ${shortId(chosen.id)} of ${utcTime(chosen.at)} UTC (${age(chosen.at)}).`);
+  note(`${id} continues from ${describeBackup(chosen)}.`);
   const kept = volume.replication?.hasLostData
     ? 'the damaged copies stay on their disks, and are not saved as a branch'
     : 'the current data is kept as a branch';
@@ -74,15 +74,14 @@ export function restoreCommand(backup: Command): void {
     ),
   );
   type Flags = { at?: string; yes?: boolean; stack?: string };
-  clientAction(command, (client, task: string | undefined, ids: string[], { at, yes, stack }: Flags) => {
-    const atMs = at === undefined ? undefined : parsePointInTime(at, Date.now());
-    if (atMs !== undefined) notePointInTime(`${at}`, atMs);
+  clientAction(command, async (client, task: string | undefined, ids: string[], { at, yes, stack }: Flags) => {
+    const atMs = at === undefined ? undefined : await readPointInTime(at);
     if (stack !== undefined)
-      return restoreStack(client, stack, { ids: task === undefined ? [] : [task, ...ids], atMs }, { yes });
+      return await restoreStack(client, stack, { ids: task === undefined ? [] : [task, ...ids], atMs }, { yes });
     if (task === undefined || ids.length > 1)
       throw new TaskOrgError('invalid_input', 'give a task and at most one backup id, or --stack NAME');
     if (ids.length > 0 && atMs !== undefined)
       throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
-    return restoreFrom(client, task, atMs === undefined ? ids[0] : { atMs }, { yes });
+    return await restoreFrom(client, task, atMs === undefined ? ids[0] : { atMs }, { yes });
   });
 }

@@ -1,7 +1,8 @@
-import type { completedAt } from '#model/backups.ts';
+import { completedAt, snapshotAt } from '#model/backups.ts';
+import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { BackupView, VolumeDetail } from '#services/api/schemas-data.ts';
-import { utcTime } from '#terminal/output.ts';
+import { age, shortId } from '#terminal/output.ts';
 
 // Finds the backup that a user means, by id or by time.
 
@@ -29,24 +30,26 @@ export function backupById({ id, kept }: History, text: string | undefined): Bac
   });
 }
 
+export const describeBackup = (backup: BackupView): string =>
+  `${backup.kind} ${shortId(backup.id)} of ${formatTime(completedAt(backup))} (${age(completedAt(backup))})`;
+
 export interface Moment {
   readonly atMs: number;
   /** The time of a backup that is compared. By default its start. */
   readonly timeOf?: typeof completedAt;
 }
 
-/** The latest backup at or before `atMs`. Branches are restored by id only. */
+/** The latest backup at or before `atMs`. A branch is chosen only by the exact time that is listed for it. */
 export function backupAt(
   { id, kept }: History,
   atMs: number,
   timeOf: Moment['timeOf'] = (backup) => backup.at,
 ): BackupView {
-  const backups = kept.filter((b) => b.kind !== 'branch').sort((a, b) => b.at - a.at);
-  const found = backups.find((b) => timeOf(b) <= atMs);
+  const found = snapshotAt(kept, atMs, timeOf);
   if (found !== undefined) return found;
-  const oldest = backups.at(-1);
-  const known = oldest === undefined ? '' : `; the oldest is from ${utcTime(timeOf(oldest))} UTC`;
-  throw new TaskOrgError('not_found', `${id} has no backup from ${utcTime(atMs)} UTC or earlier${known}`, {
+  const [oldest] = kept.filter((b) => b.kind !== 'branch').sort((a, b) => a.at - b.at);
+  const known = oldest === undefined ? '' : `; the oldest is from ${formatTime(completedAt(oldest))}`;
+  throw new TaskOrgError('not_found', `${id} has no backup from ${formatTime(atMs)} or earlier${known}`, {
     hint: `task-org backup ls ${id}`,
   });
 }

@@ -3,10 +3,10 @@ import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import type { BackupView, ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { age, bytes, note, print, shortId, utcTime } from '#terminal/output.ts';
+import { bytes, note, print, shortId } from '#terminal/output.ts';
 import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
-import { backupAt, backupById, type Moment } from './select.ts';
+import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 
 // Backs up and restores all data of a stack.
 
@@ -77,8 +77,7 @@ export async function restoreStack(
 ): Promise<void> {
   const { items, running, warnings } = await client.get<StackHistory>(route(stack, 'backups'));
   const chosen = chooseBackups(items, ids, atMs, timeOf);
-  for (const { set, kind, id, at } of chosen)
-    note(`${set} continues from ${kind} ${shortId(id)} of ${utcTime(at)} UTC (${age(at)}).`);
+  for (const one of chosen) note(`${one.set} continues from ${describeBackup(one)}.`);
   for (const warning of warnings) note(`warning: ${warning}`);
   note('Later writes are not in them; the current data is kept as branches.');
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
