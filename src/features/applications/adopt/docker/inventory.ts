@@ -1,7 +1,7 @@
 import type Docker from 'dockerode';
-import { ignoreMissing } from '#adapters/docker/engine-api.ts';
+import { ignoreEngineError, ignoreMissing } from '#adapters/docker/engine-api.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
-import { COMPOSE, engine, isOurs } from './containers.ts';
+import { COMPOSE, engine, engineApi, isOurs } from './containers.ts';
 
 // Lists and inspects the containers of this machine's Docker.
 
@@ -46,6 +46,17 @@ export async function listContainers(): Promise<Docker.ContainerInfo[]> {
     });
 }
 
+/**
+ * Docker 29 tells a MAC address that the user chose from a generated one only to clients of API 1.51 or earlier. An engine that refuses
+ * that version as too new has given the address in its usual answer.
+ */
+async function chosenMacAddress(id: string): Promise<string | undefined> {
+  const answer = await engineApi()
+    .call<{ Config: { MacAddress?: string } }>({ method: 'GET', path: `/v1.51/containers/${id}/json` })
+    .catch(ignoreEngineError);
+  return answer?.Config.MacAddress;
+}
+
 /** `service` gives the service name for a container that Compose did not create. */
 export async function inspectAll(
   infos: readonly Docker.ContainerInfo[],
@@ -56,6 +67,8 @@ export async function inspectAll(
     const container = await engine()
       .getContainer(Id)
       .inspect({ size: true } as Docker.ContainerInspectOptions);
+    const MacAddress = await chosenMacAddress(Id);
+    if (MacAddress) Object.assign(container.Config, { MacAddress });
     // With containerd's store, a rebuild drops the record of an image that a container still runs.
     const inspectImage = (name: string) => engine().getImage(name).inspect().catch(ignoreMissing);
     const own = await inspectImage(container.Image);
