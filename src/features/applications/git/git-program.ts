@@ -1,3 +1,4 @@
+import { PassThrough } from 'node:stream';
 import { type ProgramOptions, tryProgram } from '#adapters/process/run-program.ts';
 import { TaskOrgError } from '#model/errors.ts';
 
@@ -16,10 +17,23 @@ const SETTINGS = [
   ],
   ...['gc.auto=0', 'maintenance.auto=false', 'credential.helper=', 'fetch.unpackLimit=1', 'core.quotePath=false'],
 ];
+/**
+ * A signal to git does not reach ssh or git-remote-https, which would wait for a silent server for ever. So this script leads a process
+ * group, and kills it once its standard input closes. That happens when the script is ended, and when this process ends in any way.
+ */
+const GROUP_SCRIPT = `exec 3<&0 </dev/null
+(read -r _ <&3; kill -KILL -$$) >/dev/null 2>&1 &
+"$@" 3<&-
+status=$?
+kill $!; wait $! 2>/dev/null
+exit $status`;
+const COMMAND_NOT_FOUND = 127;
 
 export interface GitOptions extends Pick<ProgramOptions, 'cwd' | 'input' | 'signal' | 'timeoutMs'> {
   readonly env?: Readonly<Record<string, string>>;
   readonly settings?: readonly string[];
+  /** Git contacts a server. It gets no `input`, and none of its helper processes outlives the call. */
+  readonly isRemote?: boolean;
   /** No file that git writes may be larger. */
   readonly maxFileBytes?: number;
   /** An exit code that is an answer, and no failure. */
@@ -37,7 +51,7 @@ export const lastLines = (stderr: string, count: number): string =>
 
 /** Resolves with the standard output. Throws no_runtime without git, and unreachable if it fails. */
 export async function git(args: readonly string[], options: GitOptions = {}): Promise<string> {
-  const { settings = [], maxFileBytes, accepts, env: own, ...rest } = options;
+  const { settings = [], isRemote, maxFileBytes, accepts, env: own, ...rest } = options;
   const inherited = Object.entries(process.env).filter(([name]) => INHERITED.test(name));
   const env = {
     ...Object.fromEntries(inherited),
@@ -46,12 +60,16 @@ export async function git(args: readonly string[], options: GitOptions = {}): Pr
   };
   const command = ['git', ...[...SETTINGS, ...settings].flatMap((setting) => ['-c', setting]), ...args];
   const limit = maxFileBytes === undefined ? [] : ['sh', '-c', `ulimit -f ${maxFileBytes / 512} && exec "$@"`, 'sh'];
-  const { stdout, stderr, exitCode, failure } = await tryProgram([...limit, ...command], {
+  const group = isRemote ? ['setsid', 'sh', '-c', GROUP_SCRIPT, 'sh'] : [];
+  const { stdout, stderr, exitCode, failure } = await tryProgram([...group, ...limit, ...command], {
     ...{ timeoutMs: TIMEOUT_MS, maxOutputBytes: MAX_OUTPUT_BYTES, env },
     ...rest,
+    ...(isRemote && { input: new PassThrough() }),
   });
   if (failure === undefined || (accepts !== undefined && exitCode === accepts)) return stdout;
-  if (failure.kind === 'missing')
+  // macOS has no setsid.
+  if (failure.kind === 'missing' && isRemote) return await git(args, { ...options, isRemote: false });
+  if (failure.kind === 'missing' || exitCode === COMMAND_NOT_FOUND)
     throw new TaskOrgError('no_runtime', 'the program git is missing', { hint: INSTALL_HINT });
   const reason = failure.kind === 'timeout' ? 'it timed out' : lastLines(stderr, 6) || failure.kind;
   throw new TaskOrgError('unreachable', `git ${args[0]}: ${reason}`, { retryable: true });

@@ -11,7 +11,9 @@ export function protocolOf(url: string): 'ssh' | 'https' | 'http' {
   if (/[^!-~]/.test(url)) throw invalid(`${EXPECTED}, without spaces`);
   if (!url.includes('://') && SCP_FORM.test(url) && !/^(file|https?|ssh):/i.test(url)) return 'ssh';
   const { protocol, hostname = '', username, password, search, hash } = URL.parse(url) ?? {};
-  if (!/^(ssh|https?):\/\//.test(url) || !/^[\w[]/.test(hostname) || search || hash) throw invalid(EXPECTED);
+  if (!/^(ssh|https?):\/\//.test(url) || !/^[\w[]/.test(hostname)) throw invalid(EXPECTED);
+  if (search || hash)
+    throw invalid(`${EXPECTED}, without ? or #`, "use the clone URL that the repository's page shows");
   if (password || (username && protocol !== 'ssh:'))
     throw invalid('it must not contain a user or a password', 'give them with --username and --token-file');
   if (protocol === 'http:' && !isLoopbackUrl(url))

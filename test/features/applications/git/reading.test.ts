@@ -1,4 +1,4 @@
-import { execFileSync, spawn } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
@@ -23,7 +23,7 @@ import { withChange } from '#features/applications/git/service/settings.ts';
 import { protocolOf } from '#features/applications/git/url.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { freePort } from '#test/fixtures/free-port.ts';
-import { type Files, GIT_NEEDS, GIT_TOKEN, GitServer, writeFiles } from '#test/fixtures/git-server.ts';
+import { type Files, GIT_NEEDS, GIT_TOKEN, GitServer, serve, writeFiles } from '#test/fixtures/git-server.ts';
 import { isRoot } from '#test/fixtures/edited-trees.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
@@ -120,21 +120,6 @@ describe.skipIf(lacks('program:ssh-keygen'))("a repository's settings", () => {
 });
 
 describe.skipIf(lacks(...GIT_NEEDS))('a clone', () => {
-  /** Resolves once the server listens, with a function that ends it. */
-  async function serve([program = '', ...args]: string[]) {
-    const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'] });
-    const exited = once(child, 'exit');
-    let output = '';
-    await new Promise((resolve, reject) => {
-      for (const stream of [child.stdout, child.stderr])
-        stream.on('data', (data) => (output += data).includes('listening') && resolve(undefined));
-      exited.then(() => reject(new Error(output)), reject);
-    });
-    return async () => {
-      child.kill();
-      await exited;
-    };
-  }
   const cloneOf = (repository: Repository, directory = newDirectory()) =>
     new Clone(directory, repository, openCredentials(KEYS, repository), new AbortController().signal);
   async function fetched(clone: Clone) {

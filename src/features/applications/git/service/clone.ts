@@ -6,10 +6,12 @@ import type { Commit } from '#features/applications/stack-updates/model.ts';
 import { type GitOptions, git } from '../git-program.ts';
 import { type Credentials, GIT_LIMITS, type Repository } from '../model.ts';
 import { protocolOf } from '../url.ts';
+import { adviceFor } from './advice.ts';
 
 const FETCH_TIMEOUT_MS = 10 * 60_000;
 /** Each fetch adds a pack. The clone is made again at this number, which costs less than a repack of a shallow clone. */
 const MAX_PACKS = 50;
+const SHA1_LENGTH = 40;
 const FOLLOWED = 'refs/followed';
 /** The host's key is stored under this name, so that the pin does not depend on how the URL writes the host. */
 const HOST_ALIAS = 'git-server';
@@ -57,7 +59,7 @@ export class Clone {
   }
 
   async #remote(args: readonly string[], options: GitOptions = {}): Promise<string> {
-    const { url, hostKey, ca, username = 'git' } = this.#repository;
+    const { url, ca, username = 'git' } = this.#repository;
     const { sshKey, token } = this.#credentials;
     const protocol = protocolOf(url);
     await mkdir(this.directory, { recursive: true, mode: 0o700 });
@@ -67,6 +69,7 @@ export class Clone {
     const isWeb = protocol !== 'ssh';
     return await this.#git(args, {
       ...options,
+      isRemote: true,
       env: {
         GIT_ALLOW_PROTOCOL: protocol,
         GIT_SSH_COMMAND: ssh,
@@ -82,10 +85,8 @@ export class Clone {
         ...(ca === undefined ? [] : [`http.sslCAInfo=${join(this.directory, 'ca.pem')}`]),
       ],
     }).catch((cause: TaskOrgError) => {
-      const hint = isWeb
-        ? `check the server, the URL and the token (task-org git set ${this.#repository.name} --token-file FILE)`
-        : `check the URL, and that the server is up and has the deploy key${hostKey ? ' and its earlier host key' : ''} (task-org git key ${this.#repository.name})`;
-      throw new TaskOrgError(cause.code, cause.message, { cause, hint: cause.hint ?? hint });
+      const hint = cause.hint ?? adviceFor(this.#repository, cause.message);
+      throw new TaskOrgError(cause.code, cause.message, { cause, hint });
     });
   }
 
@@ -142,15 +143,11 @@ export class Clone {
     const { sizeBytes } = GIT_LIMITS;
     const packs = await this.#packSizes();
     const isWorn = packs.length >= MAX_PACKS || packs.reduce((sum, size) => sum + size, 0) > sizeBytes;
-    if (isWorn || (await this.head()) === undefined) {
+    // The clone must have the server's hash function, whichever is git's default. The length of an id tells which that is.
+    if (isWorn || (await this.head())?.id.length !== id.length) {
       await this.discard();
-      await this.#git([
-        'init',
-        '--quiet',
-        '--bare',
-        '--template=',
-        ...(id.length > 40 ? ['--object-format=sha256'] : []),
-      ]);
+      const env = { GIT_DEFAULT_HASH: id.length === SHA1_LENGTH ? 'sha1' : 'sha256' };
+      await this.#git(['init', '--quiet', '--bare', '--template='], { env });
     }
     const args = [
       'fetch',
