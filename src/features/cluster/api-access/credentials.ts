@@ -31,7 +31,8 @@ export const Principal = Type.Object({
 });
 export type Principal = Static<typeof Principal>;
 
-const TOKEN_FORMAT = /^torg_([0-9a-f]{16})_[\w-]{43}$/;
+/** webhooks.ts needs a token to be longer than 64 bytes. */
+export const TOKEN_FORMAT = /^torg_([0-9a-f]{16})_[\w-]{43}$/;
 const CATCH_UP_MS = 2000;
 
 export const unauthorized = (message: string): TaskOrgError =>

@@ -1,5 +1,5 @@
 import type { IncomingMessage, RequestListener } from 'node:http';
-import type { FastifyContextConfig, FastifyInstance, FastifyRequest } from 'fastify';
+import type { FastifyContextConfig, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import { TaskOrgError } from '#model/errors.ts';
 import { PEER_HEADER, SCHEDULED_HEADER } from '#model/wire.ts';
 import { AS_DOWNLOAD } from '#services/api/streaming.ts';
@@ -12,12 +12,15 @@ import { createAttemptLimit } from './rate-limit.ts';
 import { withoutEnvValues } from './redact.ts';
 import type { Scope } from './scope.ts';
 import { ruleOf } from './scope-routes.ts';
+import { createSignatureCheck, webhookToken } from './webhooks.ts';
 
 declare module 'fastify' {
   /** Set by `route` of services/api/openapi.ts. */
   interface FastifyContextConfig {
     role?: Role | 'public';
     audit?: boolean;
+    /** Set by `webhookRoutes`. */
+    isWebhook?: boolean;
   }
 }
 
@@ -97,9 +100,10 @@ export function installGuard(
 ): RequestListener {
   const countViewerChange = createAttemptLimit(() => performance.now());
   const countFailure = createAttemptLimit(() => performance.now());
+  const findSigner = createSignatureCheck(credentials);
   const linkCodes = new WeakMap<IncomingMessage, string>();
 
-  async function authenticate(request: FastifyRequest): Promise<TokenRecord> {
+  async function authenticate(request: FastifyRequest, reply: FastifyReply): Promise<TokenRecord> {
     const code = linkCodes.get(request.raw);
     if (code !== undefined) {
       const issuer = request.method === 'GET' && links.find(request.url, code);
@@ -107,7 +111,10 @@ export function installGuard(
       countFailure(clientAddress(request));
       throw new TaskOrgError('unauthorized', 'the download link is wrong or has expired; start the download again');
     }
-    const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
+    const { isWebhook } = request.routeOptions.config;
+    const bearer = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
+    const token = bearer ?? (isWebhook ? webhookToken(request) : undefined);
+    if (token === undefined && isWebhook) return await findSigner(request, reply);
     if (token === undefined) throw unauthorized('a token is required');
     if (!credentials.find(token)) countFailure(clientAddress(request));
     return await credentials.verify(token);
@@ -130,7 +137,7 @@ export function installGuard(
     checkHostAndOrigin(request, isOwnHost);
     const needed = request.is404 ? 'viewer' : requiredRole(config);
     if (needed === 'public') return;
-    const principal = await authenticate(request);
+    const principal = await authenticate(request, reply);
     if (!includesRole(principal.role, needed))
       throw new TaskOrgError('forbidden', `this needs the role ${needed}, and ${principal.name} is ${principal.role}`, {
         hint: `ask an admin for another ${principal.userStamp ? 'role' : 'token'}`,

@@ -16,6 +16,8 @@ export const ACCESS_LIMITS = {
   downloadLinkMs: 2 * 60_000,
   attemptsPerMinute: 20,
   connections: 512,
+  /** GitHub and GitLab send at most 25 MB. */
+  webhookBytes: 25 * 1024 ** 2,
   /** For the network, and as many for the Unix socket. */
   auditEntries: 2000,
   auditBatch: 32,

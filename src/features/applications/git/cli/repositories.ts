@@ -1,14 +1,14 @@
 import { type Command, Option } from 'commander';
-import { readInput } from '#adapters/host/text-file.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatDuration } from '#model/human-units.ts';
 import { clientAction, collect, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { type Column, type ListOptions, note, print, printList } from '#terminal/output.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
-import { readSecret, unreadable } from '#terminal/typed-input.ts';
+import { readSecret } from '#terminal/typed-input.ts';
 import { POLL } from '../model.ts';
 import type { GitView, RepositoryChange, RepositoryView } from '../schemas.ts';
+import { checkKeyUse, readCertificates, readFlagFile } from './key-files.ts';
 import { fetchGit, hasFailed, printRepositoryProblems, printStacks, untilSettled } from './listing.ts';
 import { describePolicy, type PolicyOptions, policyFrom, policyOptions } from './policy-options.ts';
 
@@ -24,6 +24,7 @@ interface SettingOptions extends PolicyOptions {
   readonly hostKey?: string;
   readonly forgetHostKey?: boolean;
   readonly newKey?: boolean;
+  readonly sshKeyFile?: string;
   readonly sopsKeyFile?: string;
 }
 
@@ -57,6 +58,7 @@ const settingOptions = (command: Command): Command =>
       .option('--token-file <file>', 'for HTTPS: the access token or password, or - for stdin')
       .option('--username <name>', 'for HTTPS: the user of that token (default: git)')
       .option('--ca-file <file>', "for HTTPS: trust the server's CA certificates in this file")
+      .option('--ssh-key-file <file>', 'for SSH: a private deploy key of your own, or - for stdin')
       .option('--host-key <key>', "for SSH: the server's public key (default: the first one that it presents)")
       .option('--sops-key-file <file>', 'the age key that decrypts SOPS files, or - for stdin'),
   );
@@ -75,8 +77,6 @@ async function changeFrom(options: SettingOptions): Promise<RepositoryChange> {
     newKey,
     sopsKeyFile,
   } = options;
-  const read = (flag: string, file: string): Promise<string> =>
-    readInput(file).catch((error: Error) => Promise.reject(unreadable(flag, error.cause)));
   const ref = tag === undefined ? branch !== undefined && `refs/heads/${branch}` : `refs/tags/${tag}`;
   return {
     policy: policyFrom(options),
@@ -86,8 +86,9 @@ async function changeFrom(options: SettingOptions): Promise<RepositoryChange> {
     ...(interval !== undefined && { pollMs: interval * 1000 }),
     ...(username !== undefined && { username }),
     ...(tokenFile !== undefined && { token: (await readSecret('--token-file', tokenFile)).trim() }),
-    ...(caFile !== undefined && { ca: await read('--ca-file', caFile) }),
-    ...(sopsKeyFile !== undefined && { sopsKey: await read('--sops-key-file', sopsKeyFile) }),
+    ...(caFile !== undefined && { ca: await readCertificates(caFile) }),
+    ...(options.sshKeyFile !== undefined && { sshKey: await readFlagFile('--ssh-key-file', options.sshKeyFile) }),
+    ...(sopsKeyFile !== undefined && { sopsKey: await readFlagFile('--sops-key-file', sopsKeyFile) }),
     ...(options.forgetHostKey ? { hostKey: null } : hostKey !== undefined && { hostKey }),
     ...(newKey && { newKey }),
   };
@@ -129,12 +130,13 @@ function changeCommands(group: Command): void {
     ),
   );
   clientAction(add, async (client, name: string, url: string, options: SettingOptions) => {
+    checkKeyUse(options.sshKeyFile, url);
     const body = { ...(await changeFrom(options)), name, url };
-    await showFirstPoll(client, await client.json('POST', '/v1/git/repositories', body), true);
+    await showFirstPoll(client, await client.json('POST', '/v1/git/repositories', body), !options.sshKeyFile);
   });
   const set = settingOptions(group.command('set <name>').description("change a repository's settings"))
     .option('--url <url>', 'its new URL')
-    .option('--new-key', 'for SSH: replace the deploy key')
+    .addOption(new Option('--new-key', 'for SSH: replace the deploy key').conflicts('sshKeyFile'))
     .addOption(
       new Option('--forget-host-key', 'for SSH: pin the key that the server presents next').conflicts('hostKey'),
     )
@@ -144,8 +146,9 @@ function changeCommands(group: Command): void {
     );
   clientAction(set, async (client, name: string, options: SettingOptions) => {
     const before = (await fetchGit(client)).repositories.find((one) => one.name === name);
+    checkKeyUse(options.sshKeyFile, options.url ?? before?.url);
     const after = await client.json<RepositoryView>('POST', routeOf(name), await changeFrom(options));
-    await showFirstPoll(client, after, after.publicKey !== before?.publicKey);
+    await showFirstPoll(client, after, !options.sshKeyFile && after.publicKey !== before?.publicKey);
   });
   const rm = group
     .command('rm <name>')

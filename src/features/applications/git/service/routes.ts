@@ -5,14 +5,14 @@ import { Null } from '#model/record-schemas.ts';
 import { type ApiContext, commitAndApply, expectOk, expectVersion, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { StackParams } from '#features/applications/compose/schemas.ts';
-import { principalOf } from '#features/cluster/api-access/service.ts';
+import { principalOf, webhookRoutes } from '#features/cluster/api-access/service.ts';
 import { approve, importLink, setPolicy, unlink } from '../core/links.ts';
 import { putRepository, removeRepository, requestPoll } from '../core/repositories.ts';
 import { viewLink, viewLinkInDetail } from '../core/views.ts';
 import { openDifference } from '../credentials.ts';
 import { fetchStates, GIT_VERSION, Link, links, Policy, RepositoryName, repositories } from '../model.ts';
 import { Approval, GitView, LinkDetail, NewRepository, RepositoryChange, RepositoryView } from '../schemas.ts';
-import { checkPolicy, viewRepository, withChange } from './settings.ts';
+import { checkPolicy, failedAddition, viewRepository, withChange } from './settings.ts';
 
 const params = Type.Object({ name: RepositoryName });
 const Done = Type.Object({});
@@ -36,8 +36,9 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
   async function put(name: string, change: RepositoryChange, isNew: boolean): Promise<RepositoryView> {
     const what = `repository ${name}`;
     await current(what);
-    const replaces = isNew ? undefined : fetchStates.get(state(), name)?.version;
-    const repository = await withChange(api, name, isNew ? undefined : findRepository(name), change);
+    const before = isNew ? failedAddition(state(), name) : findRepository(name);
+    const replaces = before && fetchStates.get(state(), name)?.version;
+    const repository = await withChange(api, name, before, change);
     await commitAndApply(
       api,
       what,
@@ -72,10 +73,12 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
     route('admin', 'Stop following a repository; its stacks keep running', Done, { params }),
     ({ params: { name } }) => commit(`repository ${name}`, removeRepository.create(metaOf(api), { name })),
   );
-  app.post(
-    '/git/repositories/:name/poll',
-    route('viewer', "Poll now. The body is ignored, so a git server's webhook can call this", Done, { params }),
-    ({ params: { name } }) => commit(`repository ${name}`, requestPoll.create(metaOf(api), { name })),
+  webhookRoutes(app, (hooks) =>
+    hooks.post(
+      '/git/repositories/:name/poll',
+      route('viewer', "Poll now. The body is ignored, so a git server's webhook can call this", Done, { params }),
+      ({ params: { name } }) => commit(`repository ${name}`, requestPoll.create(metaOf(api), { name })),
+    ),
   );
 
   const ofStack = { params: StackParams };

@@ -7,9 +7,10 @@ import type { ClusterState } from '#core/state/types.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { firstFiring } from '#features/compute/jobs/core.ts';
+import { linksOf } from '../core/link-state.ts';
 import { openCredentials, sealCredentials } from '../credentials.ts';
 import { INSTALL_HINT } from '../git-program.ts';
-import { fetchStates, POLL, type Policy, type Repository } from '../model.ts';
+import { fetchStates, POLL, type Policy, type Repository, repositories } from '../model.ts';
 import type { RepositoryChange, RepositoryView } from '../schemas.ts';
 import { protocolOf } from '../url.ts';
 
@@ -17,6 +18,12 @@ import { protocolOf } from '../url.ts';
 
 const REF = /^(HEAD|refs\/(heads|tags)\/(?!-|.*(\.\.|@\{|\/\/|[/.]$))[^\p{Cc} ~^:?*[\\]+)$/u;
 const HOST_KEY = /(?:^|\s)((?:ssh|ecdsa)-[\w@.-]+ [A-Za-z0-9+/]+=*)(?:\s|$)/;
+const DEFAULTS: Omit<Repository, 'name' | 'url' | 'sealed'> = {
+  ref: 'HEAD',
+  paths: [],
+  pollMs: POLL.defaultMs,
+  policy: {},
+};
 
 const invalid = (message: string): TaskOrgError => new TaskOrgError('invalid_input', message);
 
@@ -36,7 +43,8 @@ async function sshKeyPair(name: string, given?: string): Promise<{ sshKey: strin
   const directory = await mkdtemp(join(tmpdir(), 'task-org-key-'));
   const file = join(directory, 'key');
   try {
-    if (given !== undefined) await writeFile(file, given, { mode: 0o600 });
+    // OpenSSH refuses a key without its final line break, which a copy from a password manager often lacks.
+    if (given !== undefined) await writeFile(file, `${given.trim()}\n`, { mode: 0o600 });
     const args = given === undefined ? ['-q', '-t', 'ed25519', '-N', '', '-C', `task-org ${name}`] : ['-y', '-P', ''];
     const { stdout, failure } = await tryProgram(['ssh-keygen', ...args, '-f', file], { timeoutMs: 30_000 });
     if (failure?.kind === 'missing')
@@ -67,6 +75,18 @@ function checkFields({ ref, username, token, sopsKey, ca }: RepositoryChange): v
 const serverOf = (url: string): string =>
   url.includes('://') ? `${new URL(url).protocol}${new URL(url).host}` : url.replace(/^[^@:]*@|:[^:]*$/g, '');
 
+/**
+ * What an earlier `git add` of this name has left, if it failed and so follows no stack. Another `git add` replaces its settings.
+ * Its credentials stay, because the server may have the deploy key by now.
+ */
+export function failedAddition(state: ClusterState, name: string): Repository | undefined {
+  const [repository, fetched] = [repositories.get(state, name), fetchStates.get(state, name)];
+  const hasFailed = fetched !== undefined && (fetched.error !== undefined || fetched.warnings.length > 0);
+  if (repository === undefined || !hasFailed || linksOf(state, name).length > 0) return undefined;
+  const { username: _username, ca: _ca, hostKey: _hostKey, ...kept } = repository;
+  return { ...kept, ...DEFAULTS };
+}
+
 /** The record after a change. Throws invalid_input. */
 export async function withChange(
   api: Pick<ApiContext, 'dataKeys' | 'clock'>,
@@ -84,11 +104,7 @@ export async function withChange(
   ).filter(([, value]) => value);
   if (misplaced) throw invalid(`${misplaced[0]}: it is only for ${isSsh ? 'an https://' : 'an SSH'} URL`);
   const isSameServer = before !== undefined && serverOf(before.url) === serverOf(url);
-  const {
-    hostKey: pinned,
-    publicKey: _,
-    ...kept
-  } = before ?? { ref: 'HEAD', paths: [], pollMs: POLL.defaultMs, policy: {} };
+  const { hostKey: pinned, publicKey: _, ...kept } = before ?? DEFAULTS;
   const { token: keptToken, ...credentials } = before ? openCredentials(api.dataKeys, before) : {};
   const hostKey = givenHostKey
     ? HOST_KEY.exec(givenHostKey)?.[1]
