@@ -1,4 +1,4 @@
-import type { GitView, LinkDetail, LinkView } from '#features/applications/git/schemas.ts';
+import type { AccessView, GitView, LinkDetail, LinkView } from '#features/applications/git/schemas.ts';
 import { NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useQuery } from '../state/query.ts';
@@ -45,16 +45,64 @@ function Decide({ link: { stack, state } }: { link: LinkView }) {
   );
 }
 
+/** The form carries the entries that it shows, so access that the stack gains meanwhile is not granted unseen. */
+function ReviewAccess({ stack }: { stack: string }) {
+  const query = useQuery<AccessView>(v1`/git/stacks/${stack}/access`, { everyMs: Number.POSITIVE_INFINITY });
+  return (
+    <Loaded query={query}>
+      {({ access }) => (
+        <>
+          <p>
+            Commits may keep this access of {stack} without approval. Any image or command that is pushed inherits it,
+            which can amount to root on the machine.
+          </p>
+          <pre>{access.join('\n') || 'It has no more access than a push has.'}</pre>
+          {access.map((entry) => (
+            <input key={entry} type="hidden" name="access" value={entry} />
+          ))}
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function GrantActions({ link: { stack, grant } }: { link: LinkView }) {
+  const route = v1`/git/stacks/${stack}/grant`;
+  return (
+    <>
+      <Action label="Grant access" done="Granted" run={(form) => call('PUT', route, { access: form.getAll('access') })}>
+        <ReviewAccess stack={stack} />
+      </Action>
+      {grant && (
+        <Action label="Revoke grant" done="Revoked" run={() => call('DELETE', route)}>
+          <p>Each commit that changes {stack} will be held until an operator approves it.</p>
+        </Action>
+      )}
+    </>
+  );
+}
+
+const grantText = ({ grant }: LinkView): string => (grant ? `${grant.access.join(', ')}; by ${grant.by}` : NONE);
+
 export function StackGit({ stack }: { stack: string }) {
   const link = useGitLink(stack);
   if (link === undefined) return null;
   return (
-    <Card title="Git" actions={<Decide link={link} />}>
+    <Card
+      title="Git"
+      actions={
+        <>
+          <Decide link={link} />
+          <GrantActions link={link} />
+        </>
+      }
+    >
       <Facts
         items={{
           Folder: `${link.path} of ${link.repository}`,
           Commit: commitText(link.deployed),
           State: <StateWithReason state={link.state} reason={link.detail} />,
+          Granted: grantText(link),
         }}
       />
       {link.notes.length > 0 && <Notice tone="plain">{link.notes.join('\n')}</Notice>}
@@ -82,6 +130,7 @@ export function Repositories() {
             deployed && state !== 'down' ? <Link to="stacks" name={stack} /> : stack,
           Commit: ({ deployed }) => commitText(deployed),
           State: ({ state, detail }) => <StateWithReason state={state} reason={detail} />,
+          Granted: grantText,
           Actions: (link) => <Decide link={link} />,
         }}
       />

@@ -5,6 +5,8 @@ import { StackName } from '#features/applications/compose/model.ts';
 import { Commit, Schedule, Timing } from '#features/applications/stack-updates/model.ts';
 
 export const GIT_VERSION = 13;
+/** Of grants, a repository's variables, and stacks whose names repeat. */
+export const GRANTS_VERSION = 14;
 export const GIT_LIMITS = {
   repositories: 16,
   /** Of one repository. Their list fits in a command. */
@@ -15,6 +17,8 @@ export const GIT_LIMITS = {
   files: 50_000,
   failedDigests: 20,
   questions: 20,
+  /** The entries of one stack's grant. */
+  access: 100,
   reasonLength: 1024,
   differenceLength: 8 * 1024,
 } as const;
@@ -116,6 +120,10 @@ export const VERDICT = {
   notes: Type.Optional(Reasons),
 };
 
+export const Access = Type.Array(Str(256), { maxItems: GIT_LIMITS.access });
+/** What commits may give a stack beyond the rights of a push. `scope-access.ts` of the API's access rules words the entries. */
+export const Grant = Closed({ access: Access, by: Str(64), at: Whole() });
+
 /** Ties a stack to its folder in a repository. */
 export const Link = Closed({
   ...VERDICT,
@@ -141,6 +149,8 @@ export const Link = Closed({
   isClaimed: Type.Optional(Type.Literal(true)),
   isMissing: Type.Optional(Type.Literal(true)),
   policy: Type.Optional(Policy),
+  /** Since version 14. */
+  grant: Type.Optional(Grant),
   /** It holds for the latest digest only. `answered` has digests of the questions that the person was shown. */
   approval: Type.Optional(Closed({ ...Choices.properties, by: Str(64), answered: Type.Array(Str(32)) })),
 });

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { Closed, Null } from '#model/record-schemas.ts';
 import { Commit } from '#features/applications/stack-updates/model.ts';
-import { Choices, Credentials, Digest, LINK_STATES, Policy, RepositoryName, SETTINGS } from './model.ts';
+import { Choices, Credentials, Digest, Grant, LINK_STATES, Policy, RepositoryName, SETTINGS } from './model.ts';
 
 // Bodies of the routes below /v1/git.
 
@@ -39,6 +39,7 @@ export const LinkView = Type.Object({
   next: Type.Optional(Type.String({ description: 'what a person should do' })),
   notes: Type.Array(Type.String()),
   policy: Policy,
+  grant: Type.Optional(Grant),
   isComparing: Type.Boolean({ description: 'the state is about to be determined again' }),
   isRetrying: Type.Boolean({ description: 'the last comparison has failed, and is repeated' }),
 });
@@ -51,3 +52,9 @@ export const GitView = Type.Object({ repositories: Type.Array(RepositoryView), i
 export type GitView = Static<typeof GitView>;
 
 export const Approval = Closed({ ...Choices.properties, digest: Digest });
+
+export const AccessView = Type.Object({
+  access: Type.Array(Type.String(), { description: "in the words of a Compose file, such as 'cap_add: NET_ADMIN'" }),
+  isLinked: Type.Boolean({ description: 'false while a person has yet to agree that git takes the stack over' }),
+});
+export type AccessView = Static<typeof AccessView>;

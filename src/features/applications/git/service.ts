@@ -15,6 +15,7 @@ import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import { isUnderDocker, type VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { gitProblems, viewLink } from './core/views.ts';
 import { links, repositories } from './model.ts';
+import { grantRoutes } from './service/access.ts';
 import type { Follower } from './service/follower.ts';
 import { gitRoutes } from './service/routes.ts';
 
@@ -81,7 +82,10 @@ export function createGitService(ctx: FeatureContext, volumes: VolumeTransfers, 
   }
 
   return {
-    routes: gitRoutes,
+    routes: (app, api) => {
+      gitRoutes(app, api);
+      grantRoutes(app, api, lookups);
+    },
     onRequest: (method, payload) =>
       method === METHOD_UNDER_DOCKER ? isUnderDocker(Buffer.from(payload).toString()).then(encodeCbor) : undefined,
     views: {

@@ -8,12 +8,12 @@ import { coversName } from '#model/task-domains.ts';
 import { isAddedOwner, SEED_CONTENT } from '#model/task-mounts.ts';
 import { networksOf } from '#model/task-network.ts';
 import { referencesOf } from '#model/task-secrets.ts';
-import type { TaskSpec } from '#model/task-spec.ts';
+import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
 import { forbidden, isOwn, type Scope, specsOf, stackOfName, taskNameProblem } from './scope.ts';
 
 // What a limited token may put into a task. FIELDS has a rule for every field of a spec: add new rules there.
 
-interface Subject {
+export interface Subject {
   readonly scope: Scope;
   readonly stack: string;
   readonly spec: TaskSpec;
@@ -42,7 +42,7 @@ const DOCKER_DEFAULT_CAPABILITIES =
   /^(AUDIT_WRITE|CHOWN|DAC_OVERRIDE|FOWNER|FSETID|KILL|MKNOD|NET_BIND_SERVICE|NET_RAW|SETFCAP|SETGID|SETPCAP|SETUID|SYS_CHROOT)$/;
 
 // biome-ignore format: the fields without a rule are listed compactly
-const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
+export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   name: ownTasks(({ name }) => [name]),
   group: ownTasks(({ group }) => [group ?? '']),
   runsWith: ownTasks(({ runsWith }) => [runsWith ?? '']),
@@ -136,40 +136,53 @@ const namesIn = (spec: TaskSpec, network: string): string[] =>
     .flatMap(({ name, aliases }) => (name === network ? [spec.name, ...aliases, spec.hostname ?? spec.name] : []))
     .map((name) => name.toLowerCase());
 
-/** A container looks a name up in each of its networks, before machines and the internet. */
-function networkProblem({ scope, stack, spec }: Subject): ReturnType<Rule> {
-  const outside = specsOf(scope).filter((other) => other.runtime === 'docker' && !isOwn(scope, other.stack));
-  return first(networksOf(spec), ({ name: network, dockerOn, address, lan }) => {
-    if (lan) return `${network} would open all ports of a floating address`;
-    if (dockerOn !== undefined) return `${network} leads to Docker's own containers on ${dockerOn}`;
-    const owner = stackOfName(scope, network, '_');
-    if (owner !== undefined && !isOwn(scope, owner)) return `${network} is a network of another stack`;
-    const neighbours = outside.filter((other) => namesIn(other, network).length > 0);
-    if (network === 'none' || (owner === stack && neighbours.length === 0)) return undefined;
-    if (address !== undefined)
-      return `the address ${address} could capture traffic of others in the shared network ${network}`;
-    const theirNetworks = new Set(neighbours.flatMap(networksOf).map(({ name }) => name));
-    const taken = new Set([
-      ...[...theirNetworks].flatMap((one) => outside.flatMap((other) => namesIn(other, one))),
-      ...['master', ...[...scope.state.peers.values()].map(({ name }) => name.toLowerCase())],
-    ]);
-    const name = namesIn(spec, network).find((one) => one.includes('.') || taken.has(one));
-    return name !== undefined && `the name ${name} could capture traffic of others in the shared network ${network}`;
-  });
+export function joinProblem(scope: Scope, { name, dockerOn, lan }: NetworkAttachment): ReturnType<Rule> {
+  if (lan) return `${name} would open all ports of a floating address`;
+  if (dockerOn !== undefined) return `${name} leads to Docker's own containers on ${dockerOn}`;
+  const owner = stackOfName(scope, name, '_');
+  return owner !== undefined && !isOwn(scope, owner) && `${name} is a network of another stack`;
 }
 
-function problemOf(scope: Scope, stack: string, spec: TaskSpec, deployed: TaskSpec | undefined): string | undefined {
+/** The address and names that could capture traffic. A container looks a name up in each of its networks, before machines and the internet. */
+export function capturedIn({ scope, stack, spec }: Subject, { name: network, address }: NetworkAttachment): string[] {
+  const outside = specsOf(scope).filter((other) => other.runtime === 'docker' && !isOwn(scope, other.stack));
+  const neighbours = outside.filter((other) => namesIn(other, network).length > 0);
+  if (network === 'none' || (stackOfName(scope, network, '_') === stack && neighbours.length === 0)) return [];
+  const theirNetworks = new Set(neighbours.flatMap(networksOf).map(({ name }) => name));
+  const taken = new Set([
+    ...[...theirNetworks].flatMap((one) => outside.flatMap((other) => namesIn(other, one))),
+    ...['master', ...[...scope.state.peers.values()].map(({ name }) => name.toLowerCase())],
+  ]);
+  const names = namesIn(spec, network).filter((one) => one.includes('.') || taken.has(one));
+  return [...(address === undefined ? [] : [`address ${address}`]), ...names.map((name) => `name ${name}`)];
+}
+
+function networkProblem(subject: Subject): ReturnType<Rule> {
+  return first(
+    networksOf(subject.spec),
+    (network) =>
+      joinProblem(subject.scope, network) ||
+      first(
+        capturedIn(subject, network),
+        (what) => `the ${what} could capture traffic of others in the shared network ${network.name}`,
+      ),
+  );
+}
+
+/** The fields of `spec` that their rules refuse. */
+export function refusedFields(scope: Scope, stack: string, spec: TaskSpec, deployed: TaskSpec | undefined) {
   // Without the field, a container is in the shared default network.
   const networks = (one: TaskSpec) => (one.runtime === 'docker' ? { ...one, networks: [...networksOf(one)] } : one);
   const [now, before] = [networks(spec), deployed && networks(deployed)];
-  for (const field of Object.keys(now) as (keyof TaskSpec)[]) {
-    const problem =
-      now[field] !== undefined &&
-      FIELDS[field]({ scope, stack, spec: now, isUnchanged: sameValue(now[field], before?.[field]) });
-    if (problem) return `${field} of ${spec.name}: ${problem}`;
-  }
-  return undefined;
+  return (Object.keys(now) as (keyof TaskSpec)[]).flatMap((field) => {
+    const subject: Subject = { scope, stack, spec: now, isUnchanged: sameValue(now[field], before?.[field]) };
+    const problem = now[field] !== undefined && FIELDS[field](subject);
+    return problem ? { field, subject, problem } : [];
+  });
 }
+
+const problemOf = (scope: Scope, stack: string, spec: TaskSpec, deployed: TaskSpec | undefined): ReturnType<Rule> =>
+  first(refusedFields(scope, stack, spec, deployed), ({ field, problem }) => `${field} of ${spec.name}: ${problem}`);
 
 /** Throws forbidden. `specs`: as they would be stored. `dataFrom`: the tasks whose data would move to them. */
 export function checkSpecs(scope: Scope, stack: string, specs: readonly TaskSpec[], dataFrom: readonly string[]): void {

@@ -14,7 +14,11 @@ import { apiTokens } from './core.ts';
 export interface StackLookups {
   /** By name. `dataOwners`: its removed tasks whose data is kept. */
   readonly stacks: (state: ClusterState) => ReadonlyMap<string, { readonly dataOwners: readonly string[] }>;
-  readonly secret: (state: ClusterState, kind: SecretKind, name: string) => { readonly stack?: string } | undefined;
+  readonly secret: (
+    state: ClusterState,
+    kind: SecretKind,
+    name: string,
+  ) => { readonly stack?: string; readonly versionOf?: string } | undefined;
   readonly seedPrefix: (stack: string) => string;
 }
 

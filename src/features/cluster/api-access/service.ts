@@ -20,7 +20,7 @@ import { nodeName } from '#services/api/views.ts';
 
 export { isLocalRequest, principalOf } from './guard.ts';
 export type { StackLookups } from './scope.ts';
-export { permitOf } from './scope-routes.ts';
+export { missingAccess, presentAccess } from './scope-access.ts';
 export { webhookRoutes } from './webhooks.ts';
 
 export const loadClusterCa = () => import('./certificates.ts');

@@ -17,6 +17,8 @@ const COLUMNS: Column<LinkView>[] = [
   { title: 'SUBJECT', width: 50, value: ({ deployed }) => deployed?.subject ?? '' },
 ];
 
+export const stackRoute = (stack: string): string => `/v1/git/stacks/${encodeURIComponent(stack)}`;
+
 export const fetchGit = (client: ApiClient): Promise<GitView> => client.get<GitView>('/v1/git');
 
 export function printRepositoryProblems({ name, error, warnings }: RepositoryView): void {

@@ -8,6 +8,7 @@ import { wholeSeconds } from '#terminal/time-options.ts';
 import { readSecret } from '#terminal/typed-input.ts';
 import { POLL } from '../model.ts';
 import type { GitView, RepositoryChange, RepositoryView } from '../schemas.ts';
+import { offerGrants, printGrants } from './grants.ts';
 import { checkKeyUse, readCertificates, readFlagFile } from './key-files.ts';
 import { fetchGit, hasFailed, printRepositoryProblems, printStacks, untilSettled } from './listing.ts';
 import { describePolicy, type PolicyOptions, policyFrom, policyOptions } from './policy-options.ts';
@@ -26,9 +27,12 @@ interface SettingOptions extends PolicyOptions {
   readonly newKey?: boolean;
   readonly sshKeyFile?: string;
   readonly sopsKeyFile?: string;
+  readonly grant?: boolean;
 }
 
 const routeOf = (name: string): string => `/v1/git/repositories/${encodeURIComponent(name)}`;
+
+const GRANT_HELP = "let commits keep the linked stacks' present access, as git grant --yes does";
 
 const COLUMNS: Column<RepositoryView>[] = [
   { title: 'NAME', value: ({ name }) => name },
@@ -60,7 +64,8 @@ const settingOptions = (command: Command): Command =>
       .option('--ca-file <file>', "for HTTPS: trust the server's CA certificates in this file")
       .option('--ssh-key-file <file>', 'for SSH: a private deploy key of your own, or - for stdin')
       .option('--host-key <key>', "for SSH: the server's public key (default: the first one that it presents)")
-      .option('--sops-key-file <file>', 'the age key that decrypts SOPS files, or - for stdin'),
+      .option('--sops-key-file <file>', 'the age key that decrypts SOPS files, or - for stdin')
+      .option('--grant', GRANT_HELP),
   );
 
 async function changeFrom(options: SettingOptions): Promise<RepositoryChange> {
@@ -105,12 +110,33 @@ function printHostKey({ hostFingerprint }: RepositoryView): void {
   if (hostFingerprint !== undefined) note(`The server's key is pinned: ${hostFingerprint}`);
 }
 
+/** Waits for a poll, and offers grants for its stacks. It asks only about a repository that had no commit `before`. */
+async function settle(
+  client: ApiClient,
+  before: readonly RepositoryView[],
+  options: { grant?: boolean },
+  waits: boolean,
+): Promise<GitView> {
+  const select = only(before.map(({ name }) => name));
+  const view = await untilSettled(client, select, waits);
+  const isFirst = before.some(({ commit }) => commit === undefined);
+  const hasGranted = await offerGrants(client, view, options.grant === true, isFirst);
+  return hasGranted ? await untilSettled(client, select, waits) : view;
+}
+
 /** Shows the result of the poll that follows a change. A key that the server cannot know yet is no failure. */
-async function showFirstPoll(client: ApiClient, { name, publicKey }: RepositoryView, isNewKey: boolean): Promise<void> {
-  const view = await untilSettled(client, only([name]), false);
+async function showFirstPoll(
+  client: ApiClient,
+  changed: RepositoryView,
+  isNewKey: boolean,
+  options: SettingOptions,
+): Promise<void> {
+  const { name, publicKey } = changed;
+  const view = await settle(client, [changed], options, false);
   const [repository] = view.repositories;
   if (isNewKey && publicKey !== undefined && repository !== undefined) {
-    note(`Give the git server this key as a read-only deploy key, then run task-org git sync ${name}:`);
+    const sync = `task-org git sync ${name}${options.grant ? ' --grant' : ''}`;
+    note(`Give the git server this key as a read-only deploy key, then run ${sync}:`);
     print(publicKey);
     if (repository.hostFingerprint === undefined) printRepositoryProblems(repository);
     return printHostKey(repository);
@@ -132,7 +158,7 @@ function changeCommands(group: Command): void {
   clientAction(add, async (client, name: string, url: string, options: SettingOptions) => {
     checkKeyUse(options.sshKeyFile, url);
     const body = { ...(await changeFrom(options)), name, url };
-    await showFirstPoll(client, await client.json('POST', '/v1/git/repositories', body), !options.sshKeyFile);
+    await showFirstPoll(client, await client.json('POST', '/v1/git/repositories', body), !options.sshKeyFile, options);
   });
   const set = settingOptions(group.command('set <name>').description("change a repository's settings"))
     .option('--url <url>', 'its new URL')
@@ -148,7 +174,7 @@ function changeCommands(group: Command): void {
     const before = (await fetchGit(client)).repositories.find((one) => one.name === name);
     checkKeyUse(options.sshKeyFile, options.url ?? before?.url);
     const after = await client.json<RepositoryView>('POST', routeOf(name), await changeFrom(options));
-    await showFirstPoll(client, after, !options.sshKeyFile && after.publicKey !== before?.publicKey);
+    await showFirstPoll(client, after, !options.sshKeyFile && after.publicKey !== before?.publicKey, options);
   });
   const rm = group
     .command('rm <name>')
@@ -164,9 +190,11 @@ export function repositoryCommands(group: Command): void {
   changeCommands(group);
   const ls = listOptions(group.command('ls').description("list each stack's commit, and what waits or has failed"))
     .option('--repositories', 'list the repositories instead')
+    .addOption(new Option('--grants', 'list the grants instead').conflicts('repositories'))
     .addHelpText('after', examples('task-org git ls', 'task-org git ls --repositories'));
-  clientAction(ls, async (client, options: ListOptions & { repositories?: boolean }) => {
+  clientAction(ls, async (client, options: ListOptions & { repositories?: boolean; grants?: boolean }) => {
     const view = await fetchGit(client);
+    if (options.grants) return printGrants(view, options);
     if (!options.repositories) return printStacks(view, options);
     printList({ items: view.repositories }, COLUMNS, ({ name }) => name, options);
     view.repositories.forEach(printRepositoryProblems);
@@ -188,14 +216,16 @@ export function repositoryCommands(group: Command): void {
     .command('sync [name...]')
     .description('poll now, check held and invalid stacks again, and wait for the outcome')
     .option('-d, --detach', 'do not wait for the updates that begin')
+    .option('--grant', GRANT_HELP)
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org git sync'));
-  clientAction(sync, async (client, given: string[], options: ListOptions & { detach?: boolean }) => {
-    const names = given.length > 0 ? given : (await fetchGit(client)).repositories.map(({ name }) => name);
+  clientAction(sync, async (client, given: string[], options: ListOptions & { detach?: boolean; grant?: boolean }) => {
+    const before = await fetchGit(client);
+    const names = given.length > 0 ? given : before.repositories.map(({ name }) => name);
     if (names.length === 0)
       throw new TaskOrgError('not_found', 'no repository is followed', { hint: 'task-org git add NAME URL' });
     for (const name of names) await client.json('POST', `${routeOf(name)}/poll`);
-    const view = await untilSettled(client, only(names), !options.detach);
+    const view = await settle(client, only(names)(before).repositories, options, !options.detach);
     printStacks(view, options);
     if (options.format === 'json') view.repositories.forEach(printRepositoryProblems);
     if (hasFailed(view)) process.exitCode = 1;

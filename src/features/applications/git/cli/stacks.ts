@@ -7,10 +7,8 @@ import { confirm } from '#terminal/confirm.ts';
 import { print } from '#terminal/output.ts';
 import type { Choices } from '../model.ts';
 import type { LinkDetail } from '../schemas.ts';
-import { hasFailed, printStacks, untilSettled } from './listing.ts';
+import { hasFailed, printStacks, stackRoute, untilSettled } from './listing.ts';
 import { describePolicy, type PolicyOptions, policyFrom, policyOptions } from './policy-options.ts';
-
-const routeOf = (stack: string): string => `/v1/git/stacks/${encodeURIComponent(stack)}`;
 
 function printDetail(link: LinkDetail, withNext: boolean): void {
   const { repository, path, deployed, state, detail, next, policy, notes, difference } = link;
@@ -20,6 +18,7 @@ function printDetail(link: LinkDetail, withNext: boolean): void {
     ['Deployed', deployed ? `${deployed.id.slice(0, 7)} ${deployed.subject}` : 'nothing from git yet'],
     ['State', detail ? `${state}: ${detail}` : state],
     ...(withNext && next !== undefined ? [['Next', next]] : []),
+    ...(link.grant?.access ?? []).map((entry) => ['Granted', entry]),
     ...notes.map((text) => ['Note', text]),
   ];
   for (const [title = '', text = ''] of lines) print(title.padEnd(10) + escapeLine(text));
@@ -33,7 +32,7 @@ interface ApproveOptions extends Choices {
 
 async function approve(client: ApiClient, stack: string, options: ApproveOptions, isRetry: boolean): Promise<void> {
   const { yes, detach, force, now, deleteFiles, useProject, useCluster } = options;
-  const link = await client.get<LinkDetail>(routeOf(stack));
+  const link = await client.get<LinkDetail>(stackRoute(stack));
   if (isRetry && link.state !== 'failed')
     throw new TaskOrgError('refused', `stack ${stack} is ${link.state}, and has not failed`, {
       hint: `task-org git show ${stack}`,
@@ -42,7 +41,7 @@ async function approve(client: ApiClient, stack: string, options: ApproveOptions
     printDetail(link, false);
     await confirm(`Deploy this to ${stack}?`, yes);
   }
-  await client.json('POST', `${routeOf(stack)}/approve`, {
+  await client.json('POST', `${stackRoute(stack)}/approve`, {
     digest: link.digest,
     force,
     now,
@@ -75,7 +74,7 @@ export function stackCommands(group: Command): void {
     .addOption(formatOption('table (plain text), or json'))
     .addHelpText('after', examples('task-org git show shop'));
   clientAction(show, async (client, stack: string, { format }: { format: string }) => {
-    const link = await client.get<LinkDetail>(routeOf(stack));
+    const link = await client.get<LinkDetail>(stackRoute(stack));
     if (format === 'json') print(JSON.stringify(link));
     else printDetail(link, true);
   });
@@ -111,10 +110,10 @@ export function stackCommands(group: Command): void {
       examples('task-org git policy shop --approval', "task-org git policy shop --schedule '0 4 * * *'"),
     );
   clientAction(policy, async (client, stack: string, options: PolicyOptions & { reset?: boolean }) => {
-    await client.json('PUT', `${routeOf(stack)}/policy`, { policy: options.reset ? null : policyFrom(options) });
+    await client.json('PUT', `${stackRoute(stack)}/policy`, { policy: options.reset ? null : policyFrom(options) });
     print(
       escapeLine(
-        `commits of ${stack} are deployed ${describePolicy((await client.get<LinkDetail>(routeOf(stack))).policy)}`,
+        `commits of ${stack} are deployed ${describePolicy((await client.get<LinkDetail>(stackRoute(stack))).policy)}`,
       ),
     );
   });
@@ -123,7 +122,7 @@ export function stackCommands(group: Command): void {
     .description('keep a stack that git no longer has, and stop reporting it')
     .addHelpText('after', examples('task-org git unlink shop'));
   clientAction(unlink, async (client, stack: string) => {
-    await client.json('DELETE', routeOf(stack));
+    await client.json('DELETE', stackRoute(stack));
     print(stack);
   });
 }

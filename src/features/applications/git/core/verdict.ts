@@ -20,7 +20,7 @@ export interface Comparison {
   /** What the allow-lists refuse. */
   readonly blocked?: string | undefined;
   readonly irreversible?: string | undefined;
-  /** What a token that is limited to the repository's stacks could not deploy. */
+  /** The access that neither a token for the repository's stacks nor the stack's grant has. */
   readonly privilege?: string | undefined;
   /** For a new stack: the names under which the cluster has data for the same mounts. */
   readonly otherNames?: readonly string[];
@@ -71,7 +71,8 @@ function questionsAboutTasks(state: ClusterState, stack: string, link: Link, fou
     Boolean(pausedUpdate(state, stack)?.applied?.backups.length) &&
       'its last update is paused, and may have converted the data',
     irreversible !== undefined && `${irreversible}, so it would be deployed as by up, without a rollback of the stack`,
-    privilege !== undefined && `it needs more rights than a push has: ${privilege}`,
+    privilege !== undefined &&
+      `it needs more rights than a push has: ${privilege} (once it runs with them, task-org git grant ${stack} lets later commits keep them)`,
     ...(found.otherNames ?? []).map(
       (name) =>
         !runsFromGit(state, name) && `it would start without the data that the cluster has under the name ${name}`,

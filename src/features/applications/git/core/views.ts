@@ -71,6 +71,7 @@ export const viewLink = (state: ClusterState, stack: string, link: Link): LinkVi
   ...{ stack, repository: link.repository, path: link.path },
   ...describeLink(state, stack, link),
   ...(link.deployed && { deployed: link.deployed.commit }),
+  ...(link.grant && { grant: link.grant }),
   ...{ latest: link.latest.commit, digest: approvalDigest(link), notes: link.notes ?? [] },
   ...{ policy: policyOf(state, link), isComparing: needsComparison(state, stack, link) },
   isRetrying: isRetrying(link),

@@ -7,15 +7,16 @@ import { deployEdit, type Handover } from '#features/applications/compose/servic
 import { isStopped } from '#features/applications/stack-updates/core.ts';
 import { UPDATE_DEFAULTS } from '#features/applications/stack-updates/model.ts';
 import { whyWaiting } from '#features/applications/stack-updates/service.ts';
-import { permitOf, type StackLookups } from '#features/cluster/api-access/service.ts';
+import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { hasServices, linksOf, policyOf, revisionOf, windowAt } from '../core/link-state.ts';
+import { hasServices, policyOf, revisionOf, windowAt } from '../core/link-state.ts';
 import { deployCommit, recordVerdict } from '../core/links.ts';
 import { decide } from '../core/verdict.ts';
 import { sealDifference } from '../credentials.ts';
 import { describeError, mayPass } from '../errors.ts';
 import { fitted, type Link } from '../model.ts';
 import type { Answers, KnownStack, Source } from '../runner/protocol.ts';
+import { permitOfPush } from './access.ts';
 import type { Runner } from './runner.ts';
 
 // Compares one stack with its files in git, and deploys them or records why not.
@@ -75,16 +76,12 @@ function send(
   return deployEdit(ctx, stack, { ...request, ...(keepStopped.length > 0 && { keepStopped }) });
 }
 
-/** The rights of a push: those of a token for the repository's stacks. Throws forbidden if the stack is read-only for that. */
-function permitOfPush({ api, lookups }: Round, stack: string, { repository }: Link): Permit {
-  const state = api.driver.peer.state();
-  const own = linksOf(state, repository).flatMap(([name, { deployed }]) => (deployed || name === stack ? name : []));
-  return permitOf({ stacks: own, state, lookups }, stack);
-}
+const permitFor = ({ api, lookups }: Round, stack: string, link: Link): Permit =>
+  permitOfPush(api.driver.peer.state(), lookups, stack, link);
 
 async function privilegeOf(round: Round, stack: string, link: Link, found: Found, basis: number) {
   try {
-    return void (await send(round, stack, link, found, basis, { permit: permitOfPush(round, stack, link) }));
+    return void (await send(round, stack, link, found, basis, { permit: permitFor(round, stack, link) }));
   } catch (error) {
     if (!hasCode(error, 'forbidden')) throw error;
     return (error as Error).message;
@@ -140,7 +137,7 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Verdic
       ...(update && { update }),
     });
   };
-  const permit = found.changesTasks && privilege === undefined && { permit: permitOfPush(round, stack, link) };
+  const permit = found.changesTasks && privilege === undefined && { permit: permitFor(round, stack, link) };
   await send(round, stack, link, found, basis, { handover: { command, isGuarded: update !== undefined }, ...permit });
   return isCommitted ? undefined : { state: 'deployed', reason: '', deployed: after, notes };
 }
