@@ -1,6 +1,6 @@
 import Anser from 'anser';
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { matches } from '../format.ts';
+import { dateTime, matches } from '../format.ts';
 import { type LogLine, plainText, withColorsOnly } from '../log-buffer.ts';
 import { downloadLog, type Log, useLog } from '../state/log.ts';
 import { Action, Search } from './forms.tsx';
@@ -8,7 +8,6 @@ import { Card, type Children, ErrorNotice } from './layout.tsx';
 
 /** In degrees. Steps of the golden angle keep any number of hues apart. */
 const HUE_STEP = 137.5;
-const TIME = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
 
 /** Colours keep their hue, with a lightness that is readable on the dark console. */
 const colored = (text: string) =>
@@ -31,7 +30,7 @@ function Line({ line: { at, source, isMark, text }, hue }: { line: LogLine; hue:
     const Row = isMark ? 'mark' : 'div';
     return (
       <Row>
-        {at && <time title={new Date(at).toISOString()}>{TIME.format(at)} </time>}
+        {at && <time title={dateTime(at, 'millisecond')}>{dateTime(at)} </time>}
         {label}
         {colored(text)}
         {'\n'}

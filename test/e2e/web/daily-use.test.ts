@@ -117,7 +117,7 @@ describe.skipIf(lacks('program:chromium', 'root'))('the page in daily use', { ti
     await untilLogged('said three');
     await page.reload();
     await expect.poll(said, { timeout: WAIT_MS }).toEqual(['one', 'two', 'three']);
-    expect(await log().textContent()).toMatch(/^[\d-]{10} [\d:]{8} shop-db-1 INFO <b> said two$/m);
+    expect(await log().textContent()).toMatch(/^[\d-]{10} [\d:]{8} (UTC|[+-]\d\d:\d\d) shop-db-1 INFO <b> said two$/m);
     const colors = await page.evaluate<string[]>(`['shop-web-1 ', 'shop-db-1 ', 'INFO', 'said three'].map((text) =>
       getComputedStyle([...document.querySelectorAll('.console :is(b, span)')].find((one) => one.textContent === text)).color)`);
     expect(new Set(colors).size).toBe(4);
