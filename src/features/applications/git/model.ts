@@ -139,6 +139,8 @@ export const Link = Closed({
   attempt: Type.Optional(Attempt),
   /** The attempt before it, while that is still the one that a person could roll back. */
   earlierAttempt: Type.Optional(Attempt),
+  /** The latest inputs have met an obstacle outside git, first at `since`, and are tried again. Since version 14. */
+  retry: Type.Optional(Closed({ reason: Reason, since: Whole(), triedAt: Whole() })),
   /** The digests that have failed or were rolled back. */
   failed: Type.Array(Digest, { maxItems: GIT_LIMITS.failedDigests }),
   /** The stack's revision at the last comparison. It is absent while another comparison is due. */

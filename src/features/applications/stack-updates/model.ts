@@ -16,6 +16,8 @@ import {
 export const UPDATES_VERSION = 11;
 /** First records version in which an update can take new files. */
 export const EDITS_VERSION = 13;
+/** First records version in which a commit is tried again after a failure that is not its own. */
+export const RETRIES_VERSION = 14;
 export const UPDATE_LIMITS = { history: 10, failedVersions: 100, attempts: 3, reasonLength: 1024 } as const;
 export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, windowMs: 3_600_000 } as const;
 
@@ -119,8 +121,10 @@ const Update = Closed({
   changes: Type.Array(ImageChange),
   /** The next two fields exist since version 13. */
   edit: Type.Optional(Edit),
-  /** An edit was skipped only because the stack was busy until the deadline. */
+  /** An edit was skipped for a reason that says nothing about its files, so the follower of its repository begins it again. */
   isPostponed: Type.Optional(Type.Literal(true)),
+  /** That reason is an error, such as a failed pull. Otherwise the stack was busy until the deadline. Since version 14. */
+  isAfterError: Type.Optional(Type.Literal(true)),
   applied: Type.Optional(
     Closed({
       index: Whole(),

@@ -1,4 +1,4 @@
-export { hasNetwork, networkCore } from './core/commands.ts';
+export { hasNetwork, networkCore, portsCollide } from './core/commands.ts';
 export {
   type DirectoryInput,
   isReplicaReachable,

@@ -2,14 +2,14 @@ import { describe, expect, test } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { dumpState } from '#core/state/snapshot.ts';
 import { checkDeployment } from '#features/applications/compose/core.ts';
-import { needsComparison, revisionOf, windowAt } from '#features/applications/git/core/link-state.ts';
+import { isRetryDue, needsComparison, revisionOf, windowAt } from '#features/applications/git/core/link-state.ts';
 import { type Comparison, decide } from '#features/applications/git/core/verdict.ts';
 import { viewLink, viewLinkInDetail } from '#features/applications/git/core/views.ts';
 import { gitProblems } from '#features/applications/git/core.ts';
 import { sealCredentials } from '#features/applications/git/credentials.ts';
 import { fetchStates, links, repositories } from '#features/applications/git/model.ts';
 import { gitRestore } from '#features/applications/git/restore.ts';
-import { whyNotNow } from '#features/applications/git/service/deploy-stack.ts';
+import { verdictOnError, whyNotNow } from '#features/applications/git/service/deploy-stack.ts';
 import { endedUpdates } from '#features/applications/stack-updates/model.ts';
 import { auditEntries } from '#features/cluster/api-access/core.ts';
 import { createKeyService } from '#features/cluster/key-rotation/service.ts';
@@ -17,10 +17,11 @@ import { judgeGit } from '#features/cluster/local-install/model.ts';
 import { planGuard } from '#features/data/export/restore-guard.ts';
 import { gitAlerts, updateAlerts } from '#features/monitoring/alerts/update-alerts.ts';
 import { encodeCbor } from '#model/cbor.ts';
+import { type ErrorCode, TaskOrgError } from '#model/errors.ts';
 import type { ApiContext } from '#services/api/context.ts';
-import { HOUR } from '#test/core/state/fixtures.ts';
+import { assign, HOUR } from '#test/core/state/fixtures.ts';
 import { BROKEN, editedShop, OK, SERVICES, some, withApp } from '../stack-updates/edited-shop.ts';
-import { TIMING } from '../stack-updates/shop.ts';
+import { DB, PORT, TIMING } from '../stack-updates/shop.ts';
 
 const MINUTE = 60_000;
 const KEYS = [new Uint8Array(32)];
@@ -37,8 +38,8 @@ const repository = (name: string, fields = {}) => ({
 });
 
 /** The stack `shop`, and the repository `home` that has not been polled yet. */
-function home(services = SERVICES, settings = {}) {
-  const s = editedShop(services);
+function home(services = SERVICES, settings = {}, version = 13) {
+  const s = editedShop(services, version);
   const { state } = s;
   let commits = 0;
   const link = () => some(links.get(state, 'shop'));
@@ -102,8 +103,8 @@ type Home = ReturnType<typeof home>;
 const alertTypes = (h: Home) => h.alerts().map(({ type }) => type);
 
 /** The stack runs version 1, and is linked. */
-function linked(settings = {}) {
-  const h = home(SERVICES, settings);
+function linked(settings = {}, version = 13) {
+  const h = home(SERVICES, settings, version);
   h.push(1);
   expect([h.compare(), ...h.summary()]).toEqual(['link', 'deployed', 1, 'app:1']);
   return h;
@@ -295,6 +296,148 @@ describe('files that', () => {
       undefined,
     ]);
     expect([h.deploy(2), ...h.summary()]).toEqual(['completed', 'deployed', 2, 'app:2']);
+  });
+});
+
+describe('an obstacle outside git', () => {
+  const DOWN = 'cannot pull app:2: connection refused';
+  function failToPull(h: Home) {
+    if (!needsComparison(h.state, 'shop', h.link())) h.accept('git.set-policy', { stack: 'shop', policy: null });
+    expect(h.compare()).toBe('deploy');
+    const during = h.alerts();
+    expect(h.step({ action: 'postpone', reason: DOWN, isAfterError: true })).toEqual(OK);
+    return during;
+  }
+  function failToCompare(h: Home, code: ErrorCode, stack = 'shop') {
+    const link = some(links.get(h.state, stack));
+    const verdict = verdictOnError(h.api, stack, link, new TaskOrgError(code, 'no'));
+    h.accept('git.compared', { stack, stamp: link.stamp, revision: revisionOf(h.state, stack), ...verdict });
+  }
+
+  test('is tried again after growing pauses, with one alert, until the commit is deployed', () => {
+    const h = linked({}, 14);
+    h.push(2);
+    failToPull(h);
+    expect([...h.summary(), h.link().failed, h.alerts(), h.leftovers()]).toEqual(['waiting', 1, 'app:1', [], [], []]);
+    expect(h.view()).toMatchObject({
+      ...{ detail: expect.stringContaining(DOWN), next: expect.not.stringContaining('push') },
+      ...{ isRetrying: true, isComparing: false },
+    });
+    const [pauses, alerts] = [[] as number[], [] as unknown[]];
+    for (let tries = 0; tries < 20; tries++) {
+      let seconds = 0;
+      for (; !isRetryDue(some(h.link().retry), h.now()); seconds++) h.advanceClock(1000);
+      pauses.push(seconds);
+      alerts.push(failToPull(h), h.alerts());
+    }
+    expect([pauses.slice(0, 7), pauses.slice(-2)]).toEqual([
+      [5, 5, 5, 8, 12, 18, 27],
+      [900, 900],
+    ]);
+    const alert = h.alerts();
+    expect([alertTypes(h), h.problems()]).toEqual([['git.failing'], ['shop waiting']]);
+    expect(alerts).toEqual([...Array(19).fill([]), ...Array(21).fill(alert)]);
+    expect([endedUpdates(h.state, 'shop').length, h.task('app').specVersion]).toEqual([1, 1]);
+    h.accept('git.request-poll', { name: 'home' });
+    h.push(2);
+    expect([h.compare(), h.until(), ...h.summary()]).toEqual(['deploy', 'completed', 'deployed', 2, 'app:2']);
+    expect([alertTypes(h), h.link().retry]).toEqual([['update.completed'], undefined]);
+    h.expectSnapshot();
+  });
+
+  test('does not delay the next commit', () => {
+    const h = linked({}, 14);
+    h.push(2);
+    failToPull(h);
+    h.push(3);
+    expect([h.link().retry, h.compare()]).toEqual([undefined, 'deploy']);
+  });
+
+  test.each<[ErrorCode, number, string]>([
+    ['invalid_input', 14, 'invalid'],
+    ['too_large', 14, 'invalid'],
+    ['disk_full', 14, 'pending'],
+    ['no_master', 14, 'pending'],
+    ['refused', 14, 'waiting'],
+    ['not_found', 14, 'waiting'],
+    ['name_in_use', 14, 'waiting'],
+    ['no_runtime', 14, 'waiting'],
+    ['refused', 13, 'invalid'],
+  ])('%s at records version %i leaves the stack %s', (code, version, state) => {
+    const h = linked({}, version);
+    h.push(2);
+    failToCompare(h, code);
+    expect(h.view()).toMatchObject({ state, isRetrying: state !== 'invalid' });
+    expect(h.view().next?.includes('push a correction') ?? false).toBe(state === 'invalid');
+  });
+
+  test.each([13, 14])('that is another operation is no failure (records version %i)', (version) => {
+    const h = linked({}, version);
+    h.push(2);
+    const restore = { id: 'b'.repeat(32), what: 'restore of db', kind: 'restore', keepStopped: [] };
+    h.accept('replacement.begin', { ...restore, tasks: [h.task('db').id] });
+    failToCompare(h, 'refused');
+    expect(h.view()).toMatchObject({ state: 'waiting', isRetrying: false, detail: expect.stringContaining('restore') });
+  });
+
+  test.each([
+    [{}, 'completed', OK],
+    [BROKEN, 'rolled-back', refusal('To swap ports, first move one stack to a free port')],
+  ])('that is a port ends once its stack cannot need it again (%j)', (fields, outcome, result) => {
+    const h = linked({}, 14);
+    const take = () => h.send('stack.deploy', h.deployment({ web: { ports: [PORT] } }, 'blog'));
+    h.push({ shop: 2, blog: 1 });
+    expect(take()).toMatchObject(refusal('have stack shop give it up'));
+    failToCompare(h, 'refused', 'blog');
+    const isDue = () => needsComparison(h.state, 'blog', some(links.get(h.state, 'blog')));
+    const deployment = h.deployment(withApp({ ...fields, ports: [{ ...PORT, host: 8081 }] }));
+    h.accept('git.deploy', { ...h.deployBody(), deployment });
+    h.until('starting');
+    expect([take(), isDue()]).toMatchObject([refusal('is free once the update of stack shop has completed'), false]);
+    expect([h.until(), isDue(), take()]).toMatchObject([outcome, true, result]);
+  });
+
+  test.each(['starting', 'monitoring'])('that is a machine which stays down in the state %s fails nothing', (state) => {
+    const h = linked({}, 14);
+    h.push(2);
+    h.compare();
+    h.until(state);
+    h.machine.isAlive = false;
+    for (let seconds = 0; seconds < 200; seconds++) h.tick();
+    expect(h.latest().state).toBe(state);
+    h.machine.isAlive = true;
+    h.sick.add('app');
+    h.tick();
+    h.sick.clear();
+    expect([h.until(), ...h.summary()]).toEqual(['completed', 'deployed', 2, 'app:2']);
+  });
+
+  test('that is the lost machine of a service with a host path does not pause the update', () => {
+    const binds = [{ source: '/srv/media', target: '/media', readOnly: false }];
+    const h = home({ db: DB, app: { binds } }, {}, 14);
+    h.push(2);
+    h.accept('git.deploy', { ...h.deployBody(), deployment: h.deployment({ db: DB, app: { binds, image: 'app:2' } }) });
+    h.until('starting');
+    h.loseMachineOf('app');
+    h.machine.isAlive = false;
+    for (let seconds = 0; seconds < 100; seconds++) h.tick();
+    h.machine.isAlive = true;
+    h.must(assign(h.task('app').id, 0, some(h.task('app').slots[0]).generation.g + 1, 'n1'));
+    expect([h.until(), ...h.summary()]).toEqual(['completed', 'deployed', 2, 'app:2']);
+  });
+
+  test('that interrupts every attempt ends the downtime, and does not blame the commit', () => {
+    const h = linked({}, 14);
+    h.push(2);
+    h.compare();
+    while (h.until('starting') === 'starting') {
+      h.loseMachineOf('db');
+      h.tick();
+    }
+    expect(h.view()).toMatchObject({
+      state: 'failed',
+      next: 'remove the cause; to try it again: task-org git retry shop',
+    });
   });
 });
 

@@ -48,13 +48,14 @@ const specOf = (stack: string, name: string, fields: object) =>
 const pinsOf = ({ image }: { image: string }) => [pin(Number(image.split(':')[1]))];
 
 /**
- * The stack `shop` on n1, with all features and at records version 13. Each command passes through the log's codec, and each
+ * The stack `shop` on n1, with all features and by default at records version 13. Each command passes through the log's codec, and each
  * record that it stores has to survive a snapshot.
  */
-export function editedShop(services: Services = SERVICES) {
+export function editedShop(services: Services = SERVICES, version = 13) {
   const state = createState(CATALOG);
   const facts = new Map<string, object>();
   const sick = new Set<string>();
+  const machine = { isAlive: true };
   let [now, backups, deployments] = [0, 0, 0];
   function run(draft: object) {
     const command = { by: 'n1', ...draft, at: START + now } as Command;
@@ -144,7 +145,7 @@ export function editedShop(services: Services = SERVICES) {
   function tick() {
     runMachine();
     const reports = new Map([['n1', { copies: [...facts.values()] }]]);
-    const view = { state, facts: reports, self: 'n1', wall: START + now, isAlive: () => true };
+    const view = { state, facts: reports, self: 'n1', wall: START + now, isAlive: () => machine.isAlive };
     for (const decide of controllers)
       for (const command of decide(view as unknown as ControllerContext, monoMs(now)).commands ?? []) run(command);
     now += 1000;
@@ -169,10 +170,10 @@ export function editedShop(services: Services = SERVICES) {
     accept('stack.deploy', { ...body, specs: body.specs.map((spec) => ({ ...spec, imagePins: pinsOf(spec) })) });
     runMachine();
   }
-  must({ ...init, cluster: { ...(init as { cluster: object }).cluster, version: 13 } });
+  must({ ...init, cluster: { ...(init as { cluster: object }).cluster, version } });
   if (Object.keys(services).length > 0) up(services);
   return {
-    ...{ state, run, must, send, accept, step, task, active, latest, data, newest, sick },
+    ...{ state, run, must, send, accept, step, task, active, latest, data, newest, sick, machine },
     ...{ deployment, up, backUp, revert, tick, until },
     now: () => START + now,
     advanceClock: (ms: number) => (now += ms),

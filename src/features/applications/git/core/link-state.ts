@@ -1,13 +1,16 @@
 import { addEvent } from '#core/state/change.ts';
 import { digestOf } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { describeCommit } from '#features/applications/stack-updates/core.ts';
-import { activeUpdates } from '#features/applications/stack-updates/model.ts';
+import { activeUpdates, RETRIES_VERSION } from '#features/applications/stack-updates/model.ts';
 import { tryNextFiring } from '#features/compute/jobs/core.ts';
 import { type Link, links, type Policy, repositories } from '../model.ts';
 
 // What the commands, the views and the master's follower all read from a link.
+
+const RETRY_PAUSE = { leastMs: 5000, mostMs: 15 * 60_000 } as const;
 
 export const linksOf = (state: ClusterState, repository: string): [stack: string, link: Link][] =>
   [...links.all(state)].filter(([, link]) => link.repository === repository).sort(([a], [b]) => (a < b ? -1 : 1));
@@ -66,11 +69,39 @@ export function followLatest(link: Link): Link {
     : { ...withoutVerdict(link), state: 'pending', reason: '' };
 }
 
+/** The link after a try that has failed for a reason outside git. */
+export const withRetry = (link: Link, reason: string, at: number): Link => ({
+  ...link,
+  ...{ state: 'waiting', reason },
+  retry: { reason, since: link.retry?.since ?? at, triedAt: at },
+});
+
+export const withoutRetry = ({ retry: _, ...link }: Link): Link => link;
+
+/** The pause is half as long as the obstacle has lasted, so a short outage causes only a short delay. */
+export function isRetryDue({ since, triedAt }: NonNullable<Link['retry']>, now: number): boolean {
+  const pauseMs = Math.min(Math.max((triedAt - since) / 2, RETRY_PAUSE.leastMs), RETRY_PAUSE.mostMs);
+  // An earlier master's clock may have been ahead.
+  return Math.abs(now - triedAt) >= pauseMs;
+}
+
+/** Another stack has ended its turn, and may have given up a port. The stamps stay, so a comparison that is under way still counts. */
+function wakeWaiting(change: Change): void {
+  for (const [stack, { comparedRevision, ...link }] of [...links.all(change.state)].sort(([a], [b]) =>
+    a < b ? -1 : 1,
+  ))
+    if (link.state === 'waiting' && comparedRevision !== undefined) links.put(change, stack, link);
+}
+
 /** Stores the link, with an event if it has reached a state that a person may want to trace. */
 export function saveLink(change: Change, stack: string, link: Link): void {
   const before = links.get(change.state, stack);
-  const hasMoved = link.state !== before?.state || link.latest.digest !== before.latest.digest;
-  links.put(change, stack, { ...link, stamp: change.index, ...(hasMoved && { changedAt: change.at }) });
+  const isSameInput = link.latest.digest === before?.latest.digest;
+  const hasMoved = link.state !== before?.state || !isSameInput;
+  const next = isSameInput && ['pending', 'waiting', 'deploying'].includes(link.state) ? link : withoutRetry(link);
+  links.put(change, stack, { ...next, stamp: change.index, ...(hasMoved && { changedAt: change.at }) });
+  if (hasMoved && ['deployed', 'failed'].includes(link.state) && clusterSupports(change.state, RETRIES_VERSION))
+    wakeWaiting(change);
   if (link.isMissing && !before?.isMissing)
     addEvent(change, 'git.missing', stack, `stack ${stack} is no longer in the repository ${link.repository}`);
   if (hasMoved && ['held', 'invalid', 'deployed'].includes(link.state))

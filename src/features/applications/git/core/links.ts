@@ -30,7 +30,16 @@ import {
   Policy,
   VERDICT,
 } from '../model.ts';
-import { approvalDigest, followLatest, isDown, revisionOf, saveLink, withoutVerdict } from './link-state.ts';
+import {
+  approvalDigest,
+  followLatest,
+  isDown,
+  revisionOf,
+  saveLink,
+  withoutRetry,
+  withoutVerdict,
+  withRetry,
+} from './link-state.ts';
 
 // The commands that move a stack's link from state to state. README.md has the safety argument.
 
@@ -55,10 +64,18 @@ export const recordVerdict = defineCommand({
   name: 'git.compared',
   since,
   leaderOnly: true,
-  schema: Closed({ ...Target, ...VERDICT, revision: Type.Optional(Whole()), deployed: Type.Optional(Deployed) }),
-  apply: (change, { stack, stamp, revision, deployed, ...verdict }) =>
+  schema: Closed({
+    ...Target,
+    ...VERDICT,
+    revision: Type.Optional(Whole()),
+    deployed: Type.Optional(Deployed),
+    /** The stack waits for an obstacle whose end only another try can detect. Since version 14. */
+    isRetried: Type.Optional(Type.Literal(true)),
+  }),
+  apply: (change, { stack, stamp, revision, deployed, isRetried, ...verdict }) =>
     withLink(change, { stack, stamp }, (link) => {
-      const next = deployed ? withDeployed(link, deployed) : withoutVerdict(link);
+      const compared = deployed ? withDeployed(link, deployed) : withoutVerdict(link);
+      const next = isRetried ? withRetry(compared, verdict.reason, change.at) : withoutRetry(compared);
       saveLink(change, stack, { ...next, ...verdict, ...(revision !== undefined && { comparedRevision: revision }) });
       return OK;
     }),
@@ -197,7 +214,10 @@ function followUpdate(change: Change, stack: string, link: Link, update: Update)
   const next: Link = { ...rest, ...(deployed && { deployed }), ...undoable, failed };
   const settled = { comparedRevision: revisionOf(change.state, stack) };
   const isOpen = update.isPostponed || (update.state === 'superseded' && isInPlace);
-  if (link.latest.digest !== after.digest || isOpen) saveLink(change, stack, followLatest(next));
+  const isLatest = link.latest.digest === after.digest;
+  if (isLatest && update.isAfterError)
+    saveLink(change, stack, withRetry({ ...next, ...settled }, update.reason, change.at));
+  else if (!isLatest || isOpen) saveLink(change, stack, followLatest(next));
   else if (hasFailed)
     saveLink(change, stack, { ...next, ...settled, state: 'failed', reason: fitted(outcomeOf(update)) });
   else saveLink(change, stack, { ...withDeployed(next, after), ...settled });

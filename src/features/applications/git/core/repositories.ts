@@ -105,7 +105,7 @@ function linkStack(change: Change, scan: Scan, { stack, path, digest }: FoundSta
   if (digest !== link.latest.digest) {
     const { approval: _, ...next } = { ...link, latest: { digest, commit } };
     saveLink(change, stack, link.state === 'deploying' ? next : followLatest(next));
-  } else if (scan.comparesAgain.includes(link.state) || link.isClaimed !== before.isClaimed) {
+  } else if (scan.comparesAgain.includes(link.retry ? 'invalid' : link.state) || link.isClaimed !== before.isClaimed) {
     const { comparedRevision: _, ...next } = link;
     saveLink(change, stack, next);
   } else if (isMissing || path !== before.path) saveLink(change, stack, link);

@@ -5,17 +5,31 @@ import {
   pausedUpdate,
   pauseWarnings,
 } from '#features/applications/stack-updates/core.ts';
-import { activeUpdates } from '#features/applications/stack-updates/model.ts';
+import { activeUpdates, endedUpdates, UPDATE_LIMITS } from '#features/applications/stack-updates/model.ts';
 import { fetchStates, type Link, links, repositories } from '../model.ts';
 import type { LinkView } from '../schemas.ts';
 import { approvalDigest, isDown, linksOf, needsComparison, policyOf } from './link-state.ts';
 
 /** A server may be down for this long, as for its own update, before that counts as a problem. */
 const PATIENCE_MS = 15 * 60_000;
-/** A comparison may fail for this long, as during a failover. */
+/** A comparison or a pull may fail for this long, as during a failover. */
 const COMPARISON_MS = 3 * 60_000;
 
-const isRetrying = ({ state, reason }: Link): boolean => state === 'pending' && reason !== '';
+const RETRY_ADVICE = 'remove the cause if it does not pass by itself; task-org git sync then tries at once';
+
+const isRetrying = ({ state, reason, retry }: Link): boolean =>
+  state === 'pending' ? reason !== '' : state === 'waiting' && retry !== undefined;
+
+const describeRetry = ({ latest }: Link, reason: string): string =>
+  `${describeCommit(latest.commit)} waits, and will be tried again: ${reason}`;
+
+/** An update that changed nothing, or that was interrupted at each attempt, has not shown a fault of the commit. */
+function adviseOnFailure(state: ClusterState, stack: string, { latest }: Link): string {
+  if (pausedUpdate(state, stack)) return `task-org compose -p ${stack} update --status`;
+  const last = endedUpdates(state, stack).findLast(({ edit }) => edit?.commit?.id === latest.commit.id);
+  const isUntested = last?.state === 'skipped' || last?.attempt === UPDATE_LIMITS.attempts;
+  return `${isUntested ? 'remove the cause' : 'push a correction or revert the commit'}; to try it again: task-org git retry ${stack}`;
+}
 
 /** A stack that git has never deployed may lack a file outside git, or be another stack's renamed folder. */
 function correctionFor(state: ClusterState, link: Link): string {
@@ -43,6 +57,7 @@ function describeLink(state: ClusterState, stack: string, link: Link): Pick<Link
     case 'pending':
       return { state: 'pending', detail: `${about} is being checked${link.reason && `: ${link.reason}`}` };
     case 'waiting':
+      if (link.retry) return { state: 'waiting', detail: describeRetry(link, link.retry.reason), next: RETRY_ADVICE };
       return { state: 'waiting', detail: `${about} waits, as ${link.reason}` };
     case 'held': {
       const why = link.questions?.length ? `is held: ${link.questions.join('; ')}` : 'waits for approval';
@@ -58,9 +73,7 @@ function describeLink(state: ClusterState, stack: string, link: Link): Pick<Link
       return {
         state: 'failed',
         detail: `${about} failed, and ${link.reason}`,
-        next: pausedUpdate(state, stack)
-          ? `task-org compose -p ${stack} update --status`
-          : `push a correction or revert the commit; to try it again: task-org git retry ${stack}`,
+        next: adviseOnFailure(state, stack, link),
       };
     default:
       return { state: link.state, detail: '' };
@@ -108,6 +121,19 @@ export function gitProblems(state: ClusterState, now: number): GitProblem[] {
   });
   const ofStacks = [...links.all(state)].flatMap(([name, link]): GitProblem[] => {
     const { state: shown, detail: problem, next = 'task-org git sync' } = describeLink(state, name, link);
+    const { retry } = link;
+    const isUnchanged = !['missing', 'down'].includes(shown) && activeUpdates.get(state, name)?.applied === undefined;
+    // The problem stays the same during each further try, so that it has one alert.
+    if (retry && retry.triedAt - retry.since > COMPARISON_MS && isUnchanged)
+      return [
+        {
+          name,
+          state: 'waiting',
+          problem: describeRetry(link, retry.reason),
+          next: RETRY_ADVICE,
+          id: `${name}/waiting/${retry.since}`,
+        },
+      ];
     const isStuck = shown === 'pending' && isRetrying(link) && now - link.changedAt > COMPARISON_MS;
     const isProblem =
       ['held', 'invalid', 'missing'].includes(shown) || (shown === 'failed' && !pausedUpdate(state, name));

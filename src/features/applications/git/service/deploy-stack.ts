@@ -1,11 +1,12 @@
 import { join } from 'node:path';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode } from '#model/errors.ts';
 import { type ApiContext, commitAndApply, metaOf, type Permit } from '#services/api/context.ts';
 import { presentRevision } from '#features/applications/compose/core.ts';
 import { stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { deployEdit, type Handover } from '#features/applications/compose/service.ts';
 import { isStopped } from '#features/applications/stack-updates/core.ts';
-import { UPDATE_DEFAULTS } from '#features/applications/stack-updates/model.ts';
+import { RETRIES_VERSION, UPDATE_DEFAULTS } from '#features/applications/stack-updates/model.ts';
 import { whyWaiting } from '#features/applications/stack-updates/service.ts';
 import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
@@ -96,6 +97,22 @@ function updateOf({ api }: Round, link: Link) {
   return { request, ...(windowEnd !== undefined && { windowEnd }) };
 }
 
+/** The verdict on an obstacle outside git. Peers of earlier releases cannot store a retry. */
+const obstructed = ({ driver }: ApiContext, reason: string): Verdict =>
+  clusterSupports(driver.peer.state(), RETRIES_VERSION)
+    ? { state: 'waiting', reason, isRetried: true }
+    : { state: 'invalid', reason };
+
+/** Only a mistake in the commit's files is final. Whatever else the cluster refuses depends on its state, which may change. */
+export function verdictOnError(api: ApiContext, stack: string, link: Link, error: unknown): Verdict {
+  const reason = fitted(describeError(error));
+  if (mayPass(error)) return link.retry ? obstructed(api, reason) : { state: 'pending', reason };
+  if (hasCode(error, 'invalid_input', 'too_large')) return { state: 'invalid', reason };
+  // Another stack may have taken its turn since `whyNotNow`.
+  const busy = hasCode(error, 'refused') && link.retry === undefined ? whyWaiting(api, stack) : undefined;
+  return busy === undefined ? obstructed(api, reason) : { state: 'waiting', reason: fitted(busy) };
+}
+
 /** Returns the verdict to record, or undefined if the deployment has recorded one. */
 async function carryOut(round: Round, stack: string, link: Link): Promise<Verdict | undefined> {
   const { api, runner, source } = round;
@@ -119,7 +136,7 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Verdic
     return verdict.state === 'failed'
       ? { state: 'failed', reason: link.reason || 'its update is paused', difference }
       : { state: 'deployed', reason: '' };
-  if (verdict.action === 'refuse') return { state: 'invalid', reason: fitted(verdict.reason) };
+  if (verdict.action === 'refuse') return obstructed(api, fitted(verdict.reason));
   if (verdict.action === 'hold') return { state: 'held', reason: '', questions: verdict.questions, difference, notes };
   const obstacle = verdict.action === 'deploy' ? whyNotNow(api, stack, link) : undefined;
   if (obstacle !== undefined) return { state: 'waiting', reason: fitted(obstacle), difference, notes };
@@ -148,9 +165,9 @@ export async function deployStack(round: Round, stack: string, link: Link): Prom
   const revision = revisionOf(api.driver.peer.state(), stack);
   const verdict = await carryOut(round, stack, link).catch((error: unknown): Verdict => {
     signal.throwIfAborted();
-    const reason = fitted(describeError(error));
-    if (mayPass(error)) api.log.warn({ stack, reason }, 'a stack will be compared with git again');
-    return { state: mayPass(error) ? 'pending' : 'invalid', reason };
+    if (mayPass(error))
+      api.log.warn({ stack, reason: describeError(error) }, 'a stack will be compared with git again');
+    return verdictOnError(api, stack, link, error);
   });
   if (verdict === undefined) return true;
   const isFinal = verdict.state !== 'pending';

@@ -4,7 +4,7 @@ import { commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { nodeName } from '#services/api/views.ts';
 import { hasCode } from '#model/errors.ts';
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
-import { isDown, linksOf, needsComparison } from '../core/link-state.ts';
+import { isDown, isRetryDue, linksOf, needsComparison } from '../core/link-state.ts';
 import { recordPoll } from '../core/repositories.ts';
 import { openCredentials } from '../credentials.ts';
 import { describeError } from '../errors.ts';
@@ -53,7 +53,7 @@ export class Follower {
     return (
       isIdle &&
       (link.approval !== undefined || !isDown(state, stack, link)) &&
-      whyNotNow(api, stack, link) === undefined
+      (link.retry ? isRetryDue(link.retry, api.clock.wall()) : whyNotNow(api, stack, link) === undefined)
     );
   }
 

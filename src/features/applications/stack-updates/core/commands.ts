@@ -44,6 +44,7 @@ import {
   editedTasks,
   removedWithData,
   replaceSpecs,
+  reservedPortRefusal,
   specsIn,
   stageEdit,
   whyNotUndoable,
@@ -231,8 +232,8 @@ const Step = Type.Union([
   // The steps `lend` and `back-up` exist since version 12.
   Closed({ action: Type.Literal('lend') }),
   Closed({ action: Type.Literal('back-up'), newBackup: Type.Enum(['due', 'taken']) }),
-  // This step exists since version 13.
-  Closed({ action: Type.Literal('postpone'), reason: Reason }),
+  // This step exists since version 13, and `isAfterError` since version 14.
+  Closed({ action: Type.Literal('postpone'), reason: Reason, isAfterError: Type.Optional(Type.Literal(true)) }),
   Closed({ action: Type.Literal('end'), state: UpdateState, reason: Reason }),
 ]);
 export type Step = Static<typeof Step>;
@@ -287,8 +288,10 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
         deadline,
       });
     }
-    case 'postpone':
-      return save(change, stack, { ...update, state: 'skipped', reason: step.reason, isPostponed: true });
+    case 'postpone': {
+      const { action: _action, ...why } = step;
+      return save(change, stack, { ...update, ...why, state: 'skipped', isPostponed: true });
+    }
     case 'end':
       // A rollback that did not take place can be requested again.
       return save(change, stack, {
@@ -329,7 +332,7 @@ export const updateHook: ApplyHook = {
   since,
   // A new task would start on half-converted data. Below version 12, this check also refuses deployments of other versions.
   checkTask: (state, _id, spec) => {
-    if (!isClosedToClients(state, spec)) return undefined;
+    if (!isClosedToClients(state, spec)) return reservedPortRefusal(state, spec);
     const end = clusterSupports(state, OPERATIONS_VERSION)
       ? `operation cancel update:${spec.stack}`
       : `compose -p ${spec.stack} stop`;

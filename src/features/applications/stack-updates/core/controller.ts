@@ -1,4 +1,5 @@
 import type { ControllerContext, ControllerStep, LeaderController } from '#core/peer/controllers.ts';
+import { lastHolder } from '#core/state/apply-slots.ts';
 import { replacementOf } from '#core/state/replacements.ts';
 import type { MoveCause } from '#model/cause.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -15,6 +16,7 @@ import { advanceUpdate, fireSchedule, type Step, targetOf } from './commands.ts'
 import { problemOf, reportOf } from './health.ts';
 import { serviceName, servicesOf, stackVersion, tasksNamed, withOwners } from './plan.ts';
 import { exposureOf } from './reach.ts';
+import { whyNoRollback } from './transitions.ts';
 
 // Judges the services of each update. Progress is in the records; a new master loses only the timers, and so waits longer.
 
@@ -60,6 +62,15 @@ function departureOf({ applied }: View, task: TaskRecord): string | undefined {
   if (closed.cause === undefined) return cut(`${serviceName(task)} was interrupted (${closed.reason})`);
   const how = PLANNED.includes(closed.cause.kind) ? `was moved (${closed.reason})` : 'lost its machine';
   return cut(`${serviceName(task)} ${how}`);
+}
+
+/**
+ * Whether a commit's update waits for a task whose machine is down. Nobody attends such an update, and a timeout would fail it for
+ * good. Its timers start anew once the task runs again.
+ */
+function awaitsMachine({ ctx, update }: View, task: TaskRecord): boolean {
+  const holders = task.slots.flatMap((slot) => ('exitCode' in slot.state ? [] : (lastHolder(task, slot) ?? [])));
+  return update.edit?.commit !== undefined && holders.some((node) => !ctx.isAlive(node));
 }
 
 /** Returns a key that differs for each start of a container. */
@@ -123,9 +134,9 @@ function whyServed({ ctx, stack, applied }: View): string | undefined {
 
 /** Says which task left its machine. A database may have failed over to unmigrated data, so a healthy stack would prove nothing. */
 function whyInterrupted(view: View): string | undefined {
-  const { ctx, applied, tasks } = view;
+  const { ctx, update, applied, tasks } = view;
   // If a failure would pause the update instead of repeating it, only a task that may have lost data counts.
-  const mayRepeat = applied.served === undefined && applied.elsewhere === undefined;
+  const mayRepeat = whyNoRollback(ctx.state, update, applied) === undefined;
   const matters = (task: TaskRecord): boolean =>
     mayRepeat || (task.spec.backup !== undefined && task.spec.replication === undefined);
   const all = withOwners(ctx.state, [...tasks, ...tasksNamed(ctx.state, applied.elsewhere?.tasks)]);
@@ -156,8 +167,9 @@ function failedRollout(view: View): Step | undefined {
   for (const task of view.applied.isRolling ? view.tasks : []) {
     const revision = (changeOf(view, task)?.revision ?? -1) + 1;
     const own = historyOf(view.ctx.state, task).find((one) => one.revision === revision);
-    if (own?.status === 'failed' || own?.status === 'paused')
-      return { action: 'fail', task: task.spec.name, reason: describe({ task, text: own.message, isFinal: true }) };
+    if (own?.status !== 'failed' && own?.status !== 'paused') continue;
+    const reason = describe({ task, text: own.message, isFinal: true });
+    return { action: 'fail', reason, ...(!awaitsMachine(view, task) && { task: task.spec.name }) };
   }
   return undefined;
 }
@@ -177,6 +189,7 @@ function judgeNewVersions(view: View): Step | undefined {
   const judged = tasks.filter(
     (task) => !heldBack.includes(task.spec.name) && (changeOf(view, task) || applied.healthy.includes(task.spec.name)),
   );
+  if (judged.some((task) => awaitsMachine(view, task))) return undefined;
   const isLate = elapsed('state') >= waitTimeoutMs + (isStarting ? 0 : monitorMs);
   const [problem] = problemsOf(view, judged);
   if (problem === undefined) {
@@ -199,7 +212,7 @@ function judgeOldVersions(view: View): Step | undefined {
   // Writing the data back takes time in proportion to its size, so the timeout starts anew afterwards.
   const isFilling = (task: TaskRecord): boolean =>
     task.slots.some((slot) => reportOf(ctx, task, slot)?.cause?.kind === 'filling');
-  if (withOwners(ctx.state, tasks).some(isFilling)) return undefined;
+  if (withOwners(ctx.state, tasks).some((task) => isFilling(task) || awaitsMachine(view, task))) return undefined;
   const problems = problemsOf(
     view,
     tasks.filter(({ spec }) => applied.healthy.includes(spec.name)),

@@ -5,6 +5,7 @@ import { membersOf } from '#core/state/groups.ts';
 import { type Refusal, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import type { ImagePin } from '#model/image-pin.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
 import { referencesOf } from '#model/task-secrets.ts';
@@ -22,7 +23,8 @@ import { stacks } from '#features/applications/compose/model.ts';
 import { markRevisionFailed, revisionOf } from '#features/applications/rolling-updates/core.ts';
 import { sameReplicas } from '#features/applications/rolling-updates/model.ts';
 import { hasSecret } from '#features/applications/secrets/model.ts';
-import { type Edit, earlierSpecs, editedSpecs, type Update } from '../model.ts';
+import { portsCollide } from '#features/network/service-network/core.ts';
+import { activeUpdates, type Edit, earlierSpecs, editedSpecs, RETRIES_VERSION, type Update } from '../model.ts';
 import { withLentPolicy, withoutLentPolicy } from './lent-policies.ts';
 import { definitionOf, servicesOf } from './plan.ts';
 
@@ -156,6 +158,22 @@ export function whyNotUndoable(state: ClusterState, stack: string, edit: Edit): 
     return 'it was taken down since that update, or a later one had begun to change it';
   const missing = specs.flatMap(referencesOf).find(({ kind, source }) => !hasSecret(state, kind, source));
   return missing && `the ${missing.kind} ${missing.source} from before the update has been removed`;
+}
+
+/** A port that an edit gives up stays reserved until its update ends, because a rollback needs the port again. */
+export function reservedPortRefusal(state: ClusterState, spec: TaskSpec): Refusal | undefined {
+  if (!clusterSupports(state, RETRIES_VERSION)) return undefined;
+  for (const stack of [...activeUpdates.all(state).keys()].sort()) {
+    if (stack === spec.stack || activeUpdates.get(state, stack)?.applied === undefined) continue;
+    const reserved = specsIn(earlierSpecs, state, stack).flatMap(({ ports }) => ports);
+    const port = spec.ports.find((one) => one.host !== 0 && reserved.some((other) => portsCollide(one, other)));
+    if (port !== undefined)
+      return refused(
+        'refused',
+        `port ${port.host}/${port.protocol} is free once the update of stack ${stack} has completed`,
+      );
+  }
+  return undefined;
 }
 
 /** A removed task that had only its image's volumes needs a policy again, in order to start from their backup. */

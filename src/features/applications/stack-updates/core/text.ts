@@ -55,6 +55,7 @@ export function describeUpdate(stack: string, update: Update): string {
     case 'unchanged':
       return reason ? `stack ${stack} was not updated${because}` : `stack ${stack} is up to date`;
     case 'skipped':
+      if (update.isPostponed) return `the update of stack ${stack}${to} was postponed${because}`;
       return `stack ${stack} could not be updated${to}, and is unchanged${because}`;
     case 'rolled-back':
       return `the update of stack ${stack}${to} was rolled back${withData}${because}`;

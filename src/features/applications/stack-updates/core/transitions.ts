@@ -4,7 +4,7 @@ import { addEvent, putTask } from '#core/state/change.ts';
 import { closedStacks } from '#core/state/closed-stacks.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import type { Change } from '#core/state/types.ts';
+import type { Change, ClusterState } from '#core/state/types.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { currentPins, type ImagePin, MAX_PLATFORMS } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
@@ -12,7 +12,16 @@ import { Closed, Str, Whole } from '#model/record-schemas.ts';
 import { isActive } from '#model/records.ts';
 import { StackName } from '#features/applications/compose/model.ts';
 import { disownBackup, revertImage, unpinBackup } from '#features/applications/rolling-updates/core.ts';
-import { activeUpdates, isUnderWay, Reason, stackUpdates, UPDATE_LIMITS, type Update, fitted } from '../model.ts';
+import {
+  type Applied,
+  activeUpdates,
+  isUnderWay,
+  Reason,
+  stackUpdates,
+  UPDATE_LIMITS,
+  type Update,
+  fitted,
+} from '../model.ts';
 import { namesWith, planUndo, releaseEdit } from './edits.ts';
 import { returnPolicies } from './lent-policies.ts';
 import { failedAmong, servicesOf, stackVersion, tasksNamed, whyDataIsUncovered, whyNotRestorable } from './plan.ts';
@@ -100,6 +109,18 @@ export function holdOtherVersions(
 const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: number): ImagePin[] =>
   pins.map((pin) => ({ ...pin, held: { builtAt: Math.max(builtAt, pin.held?.builtAt ?? 0), pulledAt } }));
 
+/** Says why a failure of the new versions would pause the update. */
+export function whyNoRollback(state: ClusterState, { edit }: Update, applied: Applied): string | undefined {
+  if (applied.isRolling) return undefined;
+  const added = namesWith(edit, 'create');
+  // An added service has no earlier data to lose, except in the paths and shares that it is given.
+  const started = tasksNamed(state, applied.tasks).filter(
+    ({ spec }) => !applied.delayed.includes(spec.name) && (!added.includes(spec.name) || (spec.binds ?? spec.shares)),
+  );
+  const changedElsewhere = applied.elsewhere && `it may have changed ${describeElsewhere(applied.elsewhere.tasks)}`;
+  return applied.served ?? changedElsewhere ?? whyDataIsUncovered(state, started) ?? whyNotRestorable(state, applied);
+}
+
 /** Decides between a rollback and a pause. The old versions never start by themselves on data that the new ones may have changed. */
 export function fail(
   change: Change,
@@ -112,18 +133,7 @@ export function fail(
   if (applied === undefined) return refused('stale', 'nothing was updated');
   const own = changes.filter(({ task }) => task === step.task);
   if (step.task !== undefined) markFailed(change, stack, own.length > 0 ? own : changes);
-  const added = namesWith(update.edit, 'create');
-  // An added service has no earlier data to lose, except in the paths and shares that it is given.
-  const started = tasksNamed(change.state, applied.tasks).filter(
-    ({ spec }) => !applied.delayed.includes(spec.name) && (!added.includes(spec.name) || (spec.binds ?? spec.shares)),
-  );
-  const changedElsewhere = applied.elsewhere && `it may have changed ${describeElsewhere(applied.elsewhere.tasks)}`;
-  const obstacle = applied.isRolling
-    ? undefined
-    : (applied.served ??
-      changedElsewhere ??
-      whyDataIsUncovered(change.state, started) ??
-      whyNotRestorable(change.state, applied));
+  const obstacle = whyNoRollback(change.state, update, applied);
   if (obstacle !== undefined)
     return save(change, stack, { ...update, state: 'paused', reason: `${step.reason}. No rollback, as ${obstacle}` });
   const isRetried = mayRetry && step.task === undefined && attempt < UPDATE_LIMITS.attempts;

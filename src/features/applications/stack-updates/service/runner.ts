@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { fitted, UPDATE_LIMITS } from '../model.ts';
-import { backUpNewData, end, prepare, propose, report, rollBack, type Work, isCurrent } from './steps.ts';
+import { backUpNewData, end, postpone, prepare, propose, report, rollBack, type Work, isCurrent } from './steps.ts';
 import { whyWaiting } from './waiting.ts';
 
 const POLL_MS = 500;
@@ -19,7 +19,8 @@ function inTurn(work: Work, lastObstacle = 'its window has passed'): Promise<str
 }
 
 /** Carries out `preparing`, `reverting` or the backup in `starting`. Retries while the step is due and this peer is the master. */
-export async function carryOut(work: Work): Promise<void> {
+export async function carryOut(given: Omit<Work, 'stops'>): Promise<void> {
+  const work: Work = { ...given, stops: { count: 0 } };
   const { api, stack, update, signal } = work;
   const { peer } = api.driver;
   const isPreparing = update.state === 'preparing';
@@ -37,24 +38,29 @@ export async function carryOut(work: Work): Promise<void> {
   for (let failures = 0, pauseMs = 0; isDue(); await delay(pauseMs, undefined, { signal })) {
     let obstacle = isPreparing ? whyWaiting(api, stack) : undefined;
     pauseMs = obstacle === undefined ? RETRY_MS : POLL_MS;
+    const stopsBefore = work.stops.count;
     try {
       obstacle ??= await attempt();
     } catch (cause) {
       signal.throwIfAborted();
-      const { message, hint } = toTaskOrgError(cause);
+      const { code, message, hint } = toTaskOrgError(cause);
+      const why = [message, hint].filter(Boolean).join('; ');
       api.log.warn({ stack, error: message }, 'a step of an update failed');
-      // The attempts are limited, because each attempt may stop the stack.
-      if (++failures >= UPDATE_LIMITS.attempts && isDue())
-        return await giveUp([message, hint].filter(Boolean).join('; '));
-      continue;
+      // An attempt that has not stopped the stack has cost no downtime, so it may be repeated any number of times.
+      const mayRepeat = isPreparing && work.stops.count === stopsBefore && code !== 'invalid_input' && isDue();
+      obstacle = mayRepeat ? (code === 'busy' ? message : whyWaiting(api, stack)) : undefined;
+      if (obstacle === undefined) {
+        if (mayRepeat && (await postpone(work, why, true))) return;
+        if (++failures >= UPDATE_LIMITS.attempts && isDue()) return await giveUp(why);
+        continue;
+      }
+      // Two updates that have kept each other out must not try again at the same moment.
+      pauseMs = POLL_MS + (api.random.bytes(1)[0] ?? 0) * 10;
     }
     if (obstacle === undefined) return;
     lastObstacle = obstacle;
-    if (api.clock.wall() > deadline && isDue()) {
-      // The follower of a repository begins the update again once the stack is free.
-      const postpones = isPreparing && update.edit?.commit;
-      return await (postpones ? propose(work, { action: 'postpone', reason: fitted(obstacle) }) : giveUp(obstacle));
-    }
+    if (api.clock.wall() > deadline && isDue())
+      return void ((await postpone(work, obstacle)) || (await giveUp(obstacle)));
     if (isPreparing) await report(work, `waiting, as ${obstacle}`);
   }
 }

@@ -1,15 +1,16 @@
+import { ownerOf } from '#core/state/apply-data.ts';
 import { replacementOf, replacements } from '#core/state/replacements.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { backupOf, dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { currentPins, imageFor, releasePins, replacesImage } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { hasEnded, isActive, type TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
-import { type ApiContext, commitAndApply, metaOf, retrying } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf, retrying, settleAll } from '#services/api/context.ts';
 import { replaceData } from '#services/api/replace-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
@@ -30,10 +31,11 @@ import {
   tasksNamed,
   withOwners,
   whyExcluded,
+  whyNoRoom,
   writesData,
 } from '../core/plan.ts';
 import { dataElsewhere, isTunnel } from '../core/reach.ts';
-import { activeUpdates, type Edit, type Update, isAt, fitted } from '../model.ts';
+import { activeUpdates, type Edit, endedUpdates, fitted, isAt, RETRIES_VERSION, type Update } from '../model.ts';
 import type { CheckVolumes } from './volume-check.ts';
 import { reportsOf, whyWaiting } from './waiting.ts';
 
@@ -46,6 +48,8 @@ export interface Work {
   readonly stack: string;
   readonly update: Update;
   readonly signal: AbortSignal;
+  /** How often this master has stopped the stack for the update's present step. */
+  readonly stops: { count: number };
 }
 
 const commandOf = ({ api, stack, update }: Work, step: Step) =>
@@ -56,6 +60,15 @@ export const propose = (work: Work, step: Step): Promise<void> =>
 
 export const end = (work: Work, state: Update['state'], reason: string): Promise<void> =>
   propose(work, { action: 'end', state, reason: fitted(reason) });
+
+/** Skips a commit's update so that its follower begins it again. Resolves with false for any other update. */
+export async function postpone(work: Work, reason: string, isAfterError = false): Promise<boolean> {
+  const { api, update } = work;
+  if (update.state !== 'preparing' || update.edit?.commit === undefined) return false;
+  if (isAfterError && !clusterSupports(api.driver.peer.state(), RETRIES_VERSION)) return false;
+  await propose(work, { action: 'postpone', reason: fitted(reason), ...(isAfterError && { isAfterError }) });
+  return true;
+}
 
 /** Records the progress of an update in the state `preparing`. */
 export async function report(work: Work, text: string): Promise<void> {
@@ -110,8 +123,8 @@ async function deliverImages(work: Work, specs: readonly TaskSpec[]): Promise<st
     const bring = (node: NodeId) =>
       images.bring(imageFor(spec, peer.facts().get(node)?.arch ?? ''), node, () => {}, signal);
     const deliveries = [...new Set(places.map(({ node }) => node))].map(bring);
-    // A failed delivery matters only if the volumes must be compared. Otherwise the machine fetches the image when the task starts.
-    await Promise.allSettled(deliveries);
+    // The machine also fetches the image when the task starts, but a failure at that point would count against a commit.
+    await (update.edit?.commit ? settleAll(deliveries) : Promise.allSettled(deliveries));
     if (update.request.force || task === undefined || !writesData(task)) continue;
     await Promise.all(deliveries);
     for (const { slot, node } of places) {
@@ -150,8 +163,10 @@ async function prepareEdit(work: Work, edit: Edit): Promise<string | undefined> 
   const { api, images, stack, signal } = work;
   const { state } = api.driver.peer;
   const basis = stackVersion(state(), stack);
-  if (edit.basis !== definitionOf(state(), stack))
-    return void (await end(work, 'skipped', 'the stack was changed meanwhile'));
+  if (edit.basis !== definitionOf(state(), stack)) {
+    const reason = 'the stack was changed meanwhile';
+    return void ((await postpone(work, reason)) || (await end(work, 'skipped', reason)));
+  }
   const specs: TaskSpec[] = [];
   for (const { spec } of editedTasks(state(), stack).filter((task) => task.spec.runtime === 'docker')) {
     const known = spec.imagePins ? spec : await api.images.resolve(spec);
@@ -198,6 +213,26 @@ export async function prepare(work: Work): Promise<string | undefined> {
   return problem === undefined ? await applyVersions(work, specs, basis) : void (await end(work, 'skipped', problem));
 }
 
+/** Throws if the backups would fail for lack of space, so that a commit which is tried again does not stop its stack in vain. */
+async function expectRoomForBackups({ api, signal }: Work, tasks: readonly TaskRecord[]): Promise<void> {
+  const state = api.driver.peer.state();
+  const obstacle = whyNoRoom(state, dataSetsIn(tasks));
+  if (obstacle !== undefined) throw new TaskOrgError('refused', obstacle);
+  for (const set of dataSetsIn(tasks)) {
+    const place = ownerOf(state, set)?.slot.state;
+    if (place?.kind !== 'assigned') continue;
+    await api.data.backUpAhead(set, place.node, signal).catch((cause: unknown) => {
+      const { code, kind } = toTaskOrgError(cause);
+      // The commit may be what repairs any other failure, such as that of a hook.
+      if (code === 'disk_full' || kind === 'disk_error' || kind === 'over_quota' || kind === 'no_holder') throw cause;
+    });
+  }
+}
+
+const isRetriedCommit = ({ api, stack, update, stops }: Work): boolean =>
+  update.edit?.commit !== undefined &&
+  (stops.count > 0 || update.attempt > 1 || endedUpdates(api.driver.peer.state(), stack).at(-1)?.isAfterError === true);
+
 async function applyVersions(work: Work, specs: readonly TaskSpec[], basis: string): Promise<string | undefined> {
   const { api, stack, update } = work;
   const { state } = api.driver.peer;
@@ -237,6 +272,14 @@ async function applyVersions(work: Work, specs: readonly TaskSpec[], basis: stri
   await replaceData(api, {
     what: `pre-update backup of stack ${stack}`,
     kind: 'update',
+    ahead: async () => {
+      // Other updates see this one only from here on, so two that exclude each other may both have got this far.
+      const busy = whyWaiting(api, stack, touched);
+      if (busy !== undefined) throw new TaskOrgError('busy', busy);
+      if (isRetriedCommit(work))
+        await expectRoomForBackups(work, withOwners(state(), [...tasks, ...(elsewhere ?? [])]));
+      work.stops.count++;
+    },
     stop: stopWavesKeepingEnded(tasks),
     sets: dataSetsIn(tasks),
     readsData: true,

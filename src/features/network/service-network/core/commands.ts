@@ -3,6 +3,7 @@ import type { FeatureCore } from '#core/peer/feature.ts';
 import { addEvent } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
+import { taskNamed } from '#core/state/task-named.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, Labels } from '#model/record-schemas.ts';
@@ -177,7 +178,7 @@ export const removeNetwork = defineCommand({
 type Port = TaskSpec['ports'][number];
 
 /** Two ordinary host ports never collide: the scheduler keeps their tasks apart. */
-const collide = (a: Port, b: Port): boolean =>
+export const portsCollide = (a: Port, b: Port): boolean =>
   a.host === b.host &&
   a.protocol === b.protocol &&
   (isOnEveryMachine(a) || isOnEveryMachine(b)) &&
@@ -191,9 +192,17 @@ function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | u
   const findOther = (matches: (other: TaskSpec) => boolean) =>
     findTask(state, (other, otherId) => otherId !== id && matches(other));
   for (const port of spec.ports.filter(({ host }) => host !== 0)) {
-    const owner = findOther(({ ports }) => ports.some((other) => collide(port, other)));
-    if (owner !== undefined)
-      return refused('refused', `port ${port.host}/${port.protocol} is taken by task ${owner}; choose another`);
+    const owner = findOther(({ ports }) => ports.some((other) => portsCollide(port, other)));
+    if (owner === undefined) continue;
+    const { stack } = taskNamed(state, owner)?.spec ?? {};
+    const handover =
+      stack && spec.stack && stack !== spec.stack
+        ? `, or have stack ${stack} give it up. To swap ports, first move one stack to a free port`
+        : '';
+    return refused(
+      'refused',
+      `port ${port.host}/${port.protocol} is taken by task ${owner}; choose another${handover}`,
+    );
   }
   const { range } = configOf(state);
   const { address } = spec;
