@@ -182,7 +182,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       ];
       writeFiles(home.server.dir, { plain: 'A=secret\n' });
       const link = await push({ 'notes/.env.enc': execFileSync('sops', args) }, 'notes');
-      expect(link).toMatchObject({ state: 'invalid', detail: expect.stringContaining('notes/.env.enc is encrypted') });
+      expect(link).toMatchObject({ state: 'waiting', detail: expect.stringContaining('notes/.env.enc is encrypted') });
       await home.must(`git set home --sops-key-file ${key}`);
       await home.must('git sync');
       expect(await inNotes('echo $A $B')).toBe('secret kept');
@@ -214,7 +214,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       });
       const privileged = { 'notes/compose.yaml': notes(), 'site/compose.yaml': site(8202, { privileged: true }) };
       expect(await push(privileged, 'site')).toMatchObject({
-        state: 'invalid',
+        state: 'waiting',
         detail: expect.stringContaining('allow'),
       });
       await home.must('allow add privileged');

@@ -460,7 +460,8 @@ describe.skipIf(lacks('program:git', 'program:sops', 'program:age-keygen'))('a f
     ['shop', () => undefined, 'shop/.env.enc is encrypted with SOPS, and the cluster has no key for it'],
   ])('is refused in case %$, with its name', async (path, keyOf, message) => {
     await expect(load(await repository.checkout(keyOf()), path)).rejects.toMatchObject({
-      code: 'invalid_input',
+      // Another key ends a refusal, so the stack waits for that.
+      code: path === 'edited' ? 'invalid_input' : 'refused',
       message,
     });
   });

@@ -27,7 +27,7 @@ function formatOf(text: string, name: string): string {
 /** sops checks the file's MAC, so a changed value is an error. `name` is for messages. */
 export async function decryptInPlace(path: string, name: string, key: string | undefined): Promise<void> {
   if (key === undefined)
-    throw new TaskOrgError('invalid_input', `${name} is encrypted with SOPS, and the cluster has no key for it`, {
+    throw new TaskOrgError('refused', `${name} is encrypted with SOPS, and the cluster has no key for it`, {
       hint: 'give it an age key with task-org git set REPOSITORY --sops-key-file FILE',
     });
   const format = formatOf(await readFile(path, 'utf8'), name);
@@ -45,7 +45,7 @@ export async function decryptInPlace(path: string, name: string, key: string | u
   const reason =
     exitCode === 128 ? "it is not encrypted for the cluster's age key" : 'it is damaged, or was edited without sops';
   if (failure !== undefined)
-    throw new TaskOrgError('invalid_input', `sops cannot decrypt ${name}: ${reason}`, {
+    throw new TaskOrgError(exitCode === 128 ? 'refused' : 'invalid_input', `sops cannot decrypt ${name}: ${reason}`, {
       retryable: failure.kind === 'timeout',
     });
   await writeFile(path, stdout, 'latin1');
