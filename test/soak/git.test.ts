@@ -142,24 +142,26 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
     });
 
     it.skipIf(lacks('program:docker-compose'))(
-      'an adopted writable folder is named, and is delivered once it is renamed',
+      "an adopted writable folder gets git's files, and keeps the application's",
       async () => {
         const mounting = (volume: string) => ({ 'old/compose.yaml': site(8203, { volumes: [volume] }) });
         write({ ...mounting('./conf:/www'), 'old/conf/text': 'adopted' });
         await home.lab.run(1, ['sh', '-c', `cd ${home.server.work}/old && docker-compose up -d`]);
         await home.must('adopt old --yes');
         await push({}, 'old');
+        const before = await home.containers();
         await home.must('git approve old --yes');
-        expect(await push({ 'old/conf/text': 'pushed' }, 'old')).toMatchObject({
+        expect([(await home.link('old')).state, await home.restartedSince(before)]).toEqual(['deployed', []]);
+        await home.must('exec old-web sh -c', '', 'printf own >/www/data');
+        expect(await push({ 'old/conf/text': 'pushed' }, 'old')).toMatchObject({ state: 'deployed' });
+        expect([await home.get(8203, 'text'), await home.get(8203, 'data')]).toEqual(['pushed', 'own']);
+        await home.must('exec old-web sh -c', '', 'printf edited >/www/text');
+        expect(await push({ 'old/conf/text': 'again' }, 'old')).toMatchObject({
           state: 'held',
-          detail: expect.stringContaining('its files in conf have changed, and an approval does not deliver them'),
+          detail: expect.stringContaining('the application and the project changed the same files'),
         });
-        renameSync(join(home.server.work, 'old/conf'), join(home.server.work, 'old/config'));
-        expect((await push(mounting('./config:/www'), 'old')).detail).toContain('would no longer be mounted');
-        expect(await push(mounting('./config:/www:ro'), 'old')).toMatchObject({ state: 'deployed' });
-        await expect.poll(() => home.get(8203, 'text').catch(String)).toBe('pushed');
-        expect(await push({ 'old/config/text': 'again' }, 'old')).toMatchObject({ state: 'deployed' });
-        expect(await home.get(8203, 'text')).toBe('again');
+        await home.must('git approve old --yes --use-project conf');
+        expect([await home.get(8203, 'text'), await home.get(8203, 'data')]).toEqual(['again', 'own']);
         rmSync(join(home.server.work, 'old'), { recursive: true });
         await push({}, 'old');
         for (const args of ['compose -p old down', 'git sync']) await home.must(args);

@@ -7,6 +7,10 @@ import { Commit, Schedule, Timing } from '#features/applications/stack-updates/m
 export const GIT_VERSION = 13;
 /** Of grants, a repository's variables, and stacks whose names repeat. */
 export const GRANTS_VERSION = 14;
+/** First records version in which adopted folders get git's files, and a link has `formerDirectory`. */
+export const DELIVERY_VERSION = 14;
+/** In the data directory. */
+export const CLONES_DIRECTORY = 'git-clones';
 export const GIT_LIMITS = {
   repositories: 16,
   /** Of one repository. Their list fits in a command. */
@@ -92,6 +96,8 @@ export const Deployed = Closed({
   stored: Digest,
   /** The folders that cannot be delivered, each with a digest of git's files in it. It is absent if there are none. */
   undelivered: Type.Optional(Type.Array(Closed({ name: Str(1024), digest: Digest }))),
+  /** Where the stack's folder was before git deployed it. */
+  formerDirectory: Type.Optional(Str(1024)),
 });
 export type Deployed = Static<typeof Deployed>;
 

@@ -14,7 +14,7 @@ import { describeCommit } from '#features/applications/stack-updates/core.ts';
 import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import { isUnderDocker, type VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { gitProblems, viewLink } from './core/views.ts';
-import { links, repositories } from './model.ts';
+import { CLONES_DIRECTORY, links, repositories } from './model.ts';
 import { grantRoutes } from './service/access.ts';
 import type { Follower } from './service/follower.ts';
 import { gitRoutes } from './service/routes.ts';
@@ -26,7 +26,7 @@ const checkAnswer = checker(Type.Boolean());
 
 export function createGitService(ctx: FeatureContext, volumes: VolumeTransfers, lookups: StackLookups): FeatureService {
   const { peer } = ctx.driver;
-  const paths = { socket: join(ctx.dataDir, 'api.sock'), clones: join(ctx.dataDir, 'git-clones') };
+  const paths = { socket: join(ctx.dataDir, 'api.sock'), clones: join(ctx.dataDir, CLONES_DIRECTORY) };
   const followers = new Map<string, Follower>();
   let timer: NodeJS.Timeout | undefined;
   let isStopped = false;

@@ -6,6 +6,7 @@ import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { Packable } from '#services/archive/pack.ts';
 import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
+  baseSeed,
   CHECKOUT_FILE,
   type DeployedTask,
   hasDigest,
@@ -35,6 +36,7 @@ export {
   isLiveFolder,
 } from './host-files.ts';
 export { bytesIn } from './manifest.ts';
+export { copyMetadata } from './metadata.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';
 
@@ -70,19 +72,23 @@ async function readBind(path: string, isWritten: boolean): Promise<{ digest: str
 export const isSeedOf = async (seed: string, path: string): Promise<boolean> =>
   hasDigest(seed, (await readBind(path, true)).digest);
 
-/** Plans the mounts with the files as they are now. Needs no peer. Only the seeds of volumes that `reads` accepts are valid. */
+/**
+ * Plans the mounts with the files as they are now. Needs no peer. Only the seeds of volumes that `reads` accepts are valid. `bindSources`
+ * maps volumes to the paths that are read in place of their own.
+ */
 export async function prepareMounts(
-  project: MountProject,
+  project: MountProject & { readonly bindSources?: ReadonlyMap<string, string> | undefined },
   services: readonly ServiceMounts[],
   reads: (volume: string) => boolean = () => true,
 ): Promise<PreparedMounts> {
   const [digests, manifests] = [new Map<string, string>(), new Map<string, Manifest>()];
-  for (const { path, volume, isData } of planMounts(project, services).holdings)
-    if (path !== undefined && !digests.has(path) && reads(volume)) {
-      const { digest, manifest } = await readBind(path, isData);
-      digests.set(path, digest);
-      manifests.set(path, manifest);
-    }
+  for (const { path, adoptedFrom, volume, isData } of planMounts(project, services).holdings) {
+    const [own, source] = [path ?? adoptedFrom, project.bindSources?.get(volume) ?? path];
+    if (own === undefined || source === undefined || digests.has(own) || !reads(volume)) continue;
+    const { digest, manifest } = await readBind(source, isData);
+    digests.set(own, digest);
+    manifests.set(source, manifest);
+  }
   return { ...planMounts(project, services, digests), manifests };
 }
 
@@ -171,6 +177,17 @@ export async function uploadImport(
 
 export const previewBind = (client: ApiClient, project: string, volume: string, request: PreviewRequest) =>
   client.json<BindPreview>('POST', `${projectRoute(project)}/binds/${volume}/preview`, request);
+
+/**
+ * Compares the files at `path` with an adopted folder that has no seed. `change` is absent if the folder has no backup. If the folder
+ * needs none of the files, `uploadBase` makes them the base of its first merge, which restarts nothing.
+ */
+export async function previewAdopted(client: ApiClient, project: string, volume: string, path: string) {
+  const [seed, { manifest }] = [baseSeed(project, volume), await readBind(path, true)];
+  const request = { seed, writable: true, choice: 'merge' as const, files: [...manifest] };
+  const { change, changesFiles = false } = await previewBind(client, project, volume, request);
+  return { change, changesFiles, uploadBase: () => uploadSeed(client, seed, path, manifest, () => {}) };
+}
 
 /** A peer of an earlier release merges without being told, and knows no other choice. */
 export async function chooseForBind(

@@ -30,7 +30,7 @@ export interface Mount {
   readonly dockerName?: string | undefined;
   /** Of a volume that replaces a host path: that path. `source` is then the path that the service binds, at or below it. */
   readonly importedFrom?: string;
-  /** The same for a folder that `adopt` copied, which has no seed. `storedAs`: its path as the project's files write it. */
+  /** The same for a folder that `adopt` copied, which has no seed until git delivers files to it. `storedAs`: its path as the project's files write it. */
   readonly adopted?: { readonly root: string; readonly storedAs: string };
   /** Of a bind: it is identified by its absolute path, wherever the project's directory is. */
   readonly isAbsolute?: boolean;
@@ -104,6 +104,10 @@ export const CHECKOUT_FILE = '.task-org.json';
 const LIVE_SUFFIX = '000000000000';
 export const isLiveSeed = (seed = ''): boolean => seed.endsWith(LIVE_SUFFIX);
 
+/** Ends the seeds of an adopted folder. They have only git's files, which are a part of the folder. */
+const ADOPTED_SUFFIX = 'aaaaaaaaaaaa';
+export const isAdoptedSeed = (seed = ''): boolean => seed.endsWith(ADOPTED_SUFFIX);
+
 const digest = (text: string, length: number): string => hash('sha256', text).slice(0, length);
 export const seedPrefix = (project: string): string => `files-${digest(project, 12)}-`;
 const isOff = (backup: ServiceMounts['backup']): boolean => backup === 'off' || backup === false;
@@ -116,6 +120,12 @@ const validName = (text: string): string =>
 /** The same whatever the files are: a seed is delivered once, so the original is never merged in again. */
 export const importSeed = (project: string, path: string): string =>
   `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
+
+const seedName = (project: string, path: string, ofFiles: string, suffix: string): string =>
+  `${seedPrefix(project)}${digest(path, 8)}-${digest(ofFiles, 32 - suffix.length)}${suffix}`;
+
+/** Holds the base of an adopted folder's first merge: git's files, as they were when the folder had them already. No task names it. */
+export const baseSeed = (project: string, volume: string): string => seedName(project, volume, volume, ADOPTED_SUFFIX);
 
 export const hasDigest = (seed: string, ofFiles: string): boolean => seed.endsWith(`-${digest(ofFiles, 32)}`);
 
@@ -157,8 +167,7 @@ export function planMounts(
     ...uses.filter((use) => !use.mount.readOnly).map((use) => use.store.volume),
     ...others.flatMap(({ volumes }) => volumes.filter(({ readOnly }) => !readOnly).map(({ name }) => name)),
   ]);
-  const isData = ({ store }: Use): boolean =>
-    store.seed === undefined || store.importedFrom !== undefined || written.has(store.volume);
+  const isData = ({ store }: Use): boolean => store.path === undefined || written.has(store.volume);
   const plan: MountPlan = { project: project.name, fields: new Map(), owners: [], verdicts: [], holdings: [] };
   const owners = new Map<ServiceMounts, TaskDocument>();
   const candidates = services
@@ -181,7 +190,8 @@ export function planMounts(
       const holder = isData(use) ? owner : undefined;
       const { importedFrom } = store;
       // A seeded read-only volume would count as a copy of its seed, and get no backup.
-      const seed = holder === undefined && (!importedFrom || written.has(store.volume)) ? store.seed : undefined;
+      const seed =
+        holder === undefined && (store.path !== undefined || written.has(store.volume)) ? store.seed : undefined;
       const { target, readOnly } = mount;
       volumes.push({
         name: store.volume,
@@ -228,7 +238,11 @@ function usesOf(
     service.mounts.map((mount): Use => {
       const { importedFrom, adopted } = mount;
       if (adopted !== undefined) {
-        const store = { volume: bindVolume(project.name, adopted.storedAs), adoptedFrom: adopted.root };
+        const [volume, ofFiles] = [bindVolume(project.name, adopted.storedAs), digests.get(adopted.root)];
+        const present = deployedSeed(project.deployed ?? [], volume);
+        const kept = isAdoptedSeed(present) ? present : undefined;
+        const seed = ofFiles === undefined ? kept : seedName(project.name, adopted.storedAs, ofFiles, ADOPTED_SUFFIX);
+        const store = { volume, adoptedFrom: adopted.root, ...(seed && { seed }) };
         return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(adopted.root, mount.source)) };
       }
       if (importedFrom !== undefined) {
@@ -253,7 +267,7 @@ function usesOf(
       const suffix = isLive ? LIVE_SUFFIX : '';
       const seed = present?.endsWith(suffix)
         ? present
-        : `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32 - suffix.length)}${suffix}`;
+        : seedName(project.name, relative, digests.get(path) ?? '', suffix);
       const store = { volume, path, seed: project.seeds?.get(volume) ?? seed, ...(isLive && { isLive }) };
       return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
     }),

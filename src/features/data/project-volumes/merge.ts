@@ -26,6 +26,8 @@ export interface Merge {
   readonly isRollback?: boolean;
   /** The files were restored, and nobody has asked for a delivery since. */
   readonly isAsRestored?: boolean;
+  /** The project has only a part of the mount's files, so `use-project` leaves the others. */
+  readonly isPartial?: boolean;
 }
 
 export interface MergePlan {
@@ -94,8 +96,14 @@ export async function planReplacement(
 
 export async function planMerge(merge: Merge): Promise<MergePlan> {
   const { base, next, mount, choice, writable } = merge;
-  if (choice === 'use-project' || (await mount.entry('', false)) === undefined)
-    return await planReplacement(mount, { entry: async (path) => next.get(path) }, [''], next);
+  const source = { entry: async (path: string) => next.get(path) };
+  if ((await mount.entry('', false)) === undefined) return await planReplacement(mount, source, [''], next);
+  if (choice === 'use-project') {
+    const own = merge.isPartial
+      ? [...base, ...next].flatMap(([path, e]) => (e.content === DIRECTORY ? [] : path))
+      : [''];
+    return await planReplacement(mount, source, topmost(new Set(own)), next);
+  }
   // Another checkout often lacks a data directory. That is no order to delete the data.
   if (writable && next.size === 1 && next.get('')?.content === DIRECTORY) return emptyPlan(base);
   const plan = emptyPlan(new Map());

@@ -5,15 +5,16 @@ import { pacer } from '#driver/pacer.ts';
 import { type BackupRecord, type ChunkId, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { CLOSED } from '#model/record-schemas.ts';
-import { isReproducible, SEED_CONTENT } from '#model/task-mounts.ts';
+import { holdsVolume, isReproducible, SEED_CONTENT } from '#model/task-mounts.ts';
 import type { TreeFile } from '#ports/data-trees.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import type { MountContext } from './context.ts';
 import { Choice, choiceRecords, conflictRecords, liveRecords, newestSeed, Seed, Summary } from './core.ts';
 import { STATE_FILE, volumeStateOf } from './delivery.ts';
+import { isAdoptedSeed } from './document.ts';
 import { DIRECTORY, Entries, looksDelivered, readManifest, type Tree } from './manifest.ts';
 import { planMerge } from './merge.ts';
-import { checksumsOf, readJsonIn, SEED_PART, withPaths } from './seed-files.ts';
+import { checksumsOf, mergeBase, readJsonIn, SEED_PART, withPaths } from './seed-files.ts';
 import { locateVolumes, newestOf, partsIn } from './stored-volumes.ts';
 
 // Plans a delivery against the mount's newest backup or, without one, against the files that were uploaded last.
@@ -28,6 +29,7 @@ export type PreviewRequest = Static<typeof PreviewRequest>;
 export const BindPreview = Type.Object({
   change: Type.Optional(Type.Object({ ...Summary.properties, presentSeed: Seed }, { description: 'absent if none' })),
   wasLive: Type.Optional(Type.Boolean({ description: 'its directory was made a live folder' })),
+  changesFiles: Type.Optional(Type.Boolean({ description: 'the delivery would add, replace or delete something' })),
 });
 export type BindPreview = Static<typeof BindPreview>;
 
@@ -54,10 +56,16 @@ export async function previewDelivery(
   const order = choiceRecords.get(ctx.peer.state(), volume);
   const uploaded = holder?.seed ?? (order?.undoes && order.seed) ?? newestSeed(ctx.peer.state(), seed);
   if (isSettled(writable ? holder?.seed : uploaded, holder?.isWithheld)) return {};
-  const name = writable && (holder?.task.spec.name ?? (await locateVolumes(ctx, project, [volume])).get(volume));
-  const slot = holder?.task.slots[0]?.state;
+  const isPartial = isAdoptedSeed(seed);
+  // An adopted folder has no seed before its first delivery.
+  const isFirst = isPartial && holder === undefined;
+  const task = isFirst
+    ? [...ctx.peer.state().tasks.values()].find(({ spec }) => spec.stack === project && holdsVolume(spec, volume))
+    : holder?.task;
+  const name = writable && (task?.spec.name ?? (await locateVolumes(ctx, project, [volume])).get(volume));
+  const slot = task?.slots[0]?.state;
   // If the backup fails, the preview uses an older one. The machine that delivers plans again in any case.
-  if (name && slot?.kind === 'assigned' && holder?.task.spec.backup)
+  if (name && slot?.kind === 'assigned' && task?.spec.backup)
     await data.backUpNow(dataSetOf(name, 0), slot.node, signal).catch((error: unknown) => {
       ctx.log.debug({ volume, error: String(error) }, 'previewing a delivery against an older backup');
     });
@@ -65,13 +73,15 @@ export async function previewDelivery(
   const backup = name ? newestOf(ctx, name) : undefined;
   const isSaved = backup !== undefined && (await partsIn(ctx, backup, signal)).includes(part);
   const snapshot = isSaved ? backup : newestOf(ctx, uploaded ?? seed);
-  if (snapshot === undefined) return {};
+  if (snapshot === undefined || (isFirst && !isSaved)) return {};
   const state = isSaved ? volumeStateOf(await readJsonIn(ctx, snapshot, `${part}/${STATE_FILE}`, signal)) : undefined;
   const presentSeed = holder?.seed ?? (state?.seed || uploaded) ?? seed;
-  if (isSettled(presentSeed, holder?.isWithheld ?? state?.last?.withheld)) return {};
+  if (!isFirst && isSettled(presentSeed, holder?.isWithheld ?? state?.last?.withheld)) return {};
   const isUndone = !writable && order?.undoes !== undefined && order.seed === uploaded;
   const next = new Map(files);
-  const delivered = new Map(state ? state.delivered : await checksumsOf(ctx, snapshot, signal));
+  const delivered = state
+    ? await mergeBase(ctx, { project, volume, seed }, state, signal)
+    : new Map(await checksumsOf(ctx, snapshot, signal));
   const { mount, load } = await openSnapshot(ctx, snapshot, isSaved ? part : SEED_PART, signal);
   // Before a deletion, the plan also checks that the application has changed no other file.
   const comparesAll = choice === 'use-project' || [...delivered.keys()].some((path) => !next.has(path));
@@ -89,8 +99,13 @@ export async function previewDelivery(
   await load(state ? isCompared : () => true, known);
   const base = state ? delivered : await readManifest(mount, volume);
   const keepsFiles = isUndone || state?.last?.withheld === 'deletions';
-  const { summary } = await planMerge({ base, next, mount, choice, writable, keepsFiles });
-  return { change: { ...summary, presentSeed }, ...(liveRecords.get(ctx.peer.state(), volume) && { wasLive: true }) };
+  const { summary, moves } = await planMerge({ base, next, mount, choice, writable, keepsFiles, isPartial });
+  const changesFiles = Object.values(moves).some((list) => list.length > 0);
+  return {
+    change: { ...summary, presentSeed },
+    changesFiles,
+    ...(liveRecords.get(ctx.peer.state(), volume) && { wasLive: true }),
+  };
 }
 
 /** Opens one part of a snapshot as a tree. Its index must be on this machine. */

@@ -3,7 +3,10 @@ import { Compile } from 'typebox/compile';
 import type { BackupRecord, ChunkId } from '#model/backups.ts';
 import { parseJson } from '#model/json.ts';
 import type { MountContext } from './context.ts';
+import type { VolumeState } from './delivery.ts';
+import { baseSeed, isAdoptedSeed } from './document.ts';
 import { Entries, type Manifest } from './manifest.ts';
+import { newestOf } from './stored-volumes.ts';
 
 // Reads single files of a seed or a backup, and fetches no others.
 
@@ -50,4 +53,15 @@ export async function checksumsOf(
 ): Promise<Manifest | undefined> {
   const stored = await readJsonIn(ctx, seed, `${SEED_PART}/${CHECKSUMS_FILE}`, signal);
   return checker.Check(stored) ? new Map(stored) : undefined;
+}
+
+/** The base of the merge of `seed`: what was delivered before or, for an adopted folder without a delivery, its `baseSeed`. */
+export async function mergeBase(
+  ctx: MountContext,
+  { project, volume, seed }: { readonly project: string; readonly volume: string; readonly seed: string },
+  state: VolumeState,
+  signal: AbortSignal,
+): Promise<Manifest> {
+  const base = state.seed === '' && isAdoptedSeed(seed) ? newestOf(ctx, baseSeed(project, volume)) : undefined;
+  return (base && (await checksumsOf(ctx, base, signal))) ?? new Map(state.delivered);
 }

@@ -12,9 +12,11 @@ import type { Runtime } from '#ports/runtime.ts';
 import type { MountContext } from './context.ts';
 import { type Choice, CHOICES_VERSION, choiceRecords, conflictRecords, newestSeed, reportConflicts } from './core.ts';
 import { commitDelivery, openVolume, REPLACED, STAGING, type VolumeState } from './delivery.ts';
+import { isAdoptedSeed } from './document.ts';
 import { directoryTree, looksDelivered, readManifest } from './manifest.ts';
 import { type MergePlan, planMerge, planReplacement } from './merge.ts';
-import { checksumsOf, SEED_PART, withPaths } from './seed-files.ts';
+import { copyMetadata } from './metadata.ts';
+import { checksumsOf, mergeBase, SEED_PART, withPaths } from './seed-files.ts';
 import { newestOf } from './stored-volumes.ts';
 
 // Delivers project files into a replica's volumes, after its restore and before its start.
@@ -27,6 +29,7 @@ const REPORT_TIMEOUT_MS = 2_000;
 const UNDO = { forMs: 30 * 24 * 3600_000, unchosen: 10 };
 
 interface Target {
+  readonly project: string;
   readonly volume: string;
   readonly dir: string;
   readonly seed: string;
@@ -51,7 +54,8 @@ export async function seedVolumes(
     const known = conflictRecords.get(ctx.peer.state(), `${taskId}.${volume}`);
     const writable = mounts.some(({ readOnly }) => !readOnly);
     const isRestored = replica.base?.chosen === true && known?.seed === seed;
-    const { last } = await seedVolume(ctx, { volume, dir, seed, writable, isRestored }, signal);
+    const target = { project: spec.stack ?? '', volume, dir, seed, writable, isRestored };
+    const { last } = await seedVolume(ctx, target, signal);
     if (last === undefined) continue;
     const lists = last.withheld ? [last.conflicts, last.deleted, last.overwritten] : [];
     const { count = last.withheld ? 1 : 0, paths = [] } = lists.find((list) => list.count > 0) ?? {};
@@ -99,7 +103,7 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
   const stageAll = () => ctx.blobs.get(snapshot, signal).then(() => stage(snapshot.root));
   const checksums = await checksumsOf(ctx, snapshot, signal);
   if (checksums === undefined) await stageAll();
-  const [base, { unwrittenAt = 0 }] = [new Map(state.delivered), state];
+  const [base, { unwrittenAt = 0 }] = [await mergeBase(ctx, target, state, signal), state];
   const plan = await planMerge({
     base,
     next: checksums ?? (await readManifest(directoryTree(join(staging, SEED_CONTENT), signal), seed)),
@@ -113,11 +117,13 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
     keepsFiles: isRestored || state.last?.withheld === 'deletions',
     isAsRestored: writable && isRestored && order === undefined,
     isRollback: newestSeed(ctx.peer.state(), seed) !== seed,
+    isPartial: isAdoptedSeed(seed),
   });
   const { incoming } = plan.moves;
   const paths = incoming.map((path) => join(SEED_PART, SEED_CONTENT, path));
   const isWhole = incoming.includes('');
   if (checksums && paths.length > 0) await (isWhole ? stageAll() : withPaths(ctx, snapshot, paths, signal, stage));
+  if (isAdoptedSeed(seed) && paths.length > 0) await copyMetadata(join(dir, SEED_CONTENT), join(staging, SEED_CONTENT));
   // A deletion that needed no consent has compared every file.
   const isCompared = writable && choice === 'merge' && !plan.summary.withheld && plan.summary.deleted.count > 0;
   if (isWhole || isCompared) state = { ...state, unwrittenAt: Date.now() - FILE_CLOCK_LAG_MS };

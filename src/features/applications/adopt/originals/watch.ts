@@ -18,6 +18,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { mayHangAt } from '#features/applications/host-access/client.ts';
 import { isPartOfDatabase } from '#features/data/live-folders/client.ts';
 import { changesSince, type FileChange, isCopiedIn, isSeedOf } from '#features/data/project-volumes/client.ts';
+import { isAdoptedSeed } from '#features/data/project-volumes/document.ts';
 import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { ChangeList, OriginalsList } from '../schemas.ts';
@@ -190,7 +191,8 @@ export class OriginalsWatch {
       ({ stack, specs, at, isEjected, originals: { paths, copiedAt = at, seenAt = 0, copiedIn = [] } }) =>
         paths.flatMap((original) => {
           const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
-          const seed = mounts.find((one) => one.seed)?.seed;
+          // Git delivers to an adopted folder, but nothing reads its original.
+          const seed = mounts.find((one) => one.seed && !isAdoptedSeed(one.seed))?.seed;
           const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
           return mounts.length === 0 && !isEjected
             ? []

@@ -41,8 +41,14 @@ export interface PlannedBind {
   readonly change?: (Summary & { readonly presentSeed: string }) | undefined;
 }
 
-/** `command` is the one that takes the user's choice. */
-export function describeDelivery(path: string, summary: Summary, isPlanOnly = false, command = 'up'): string[] {
+/** `command` is the one that takes the user's choice, and `replaced` is what `--use-project` replaces. */
+export function describeDelivery(
+  path: string,
+  summary: Summary,
+  isPlanOnly = false,
+  command = 'up',
+  replaced = 'the whole mount',
+): string[] {
   const { withheld, deleted, overwritten, conflicts } = summary;
   const list = (verb: string, { count, sizeBytes, paths }: FileList): string[] => {
     const names = [...paths.map((name) => name || path), ...(count > paths.length ? ['...'] : [])].join(', ');
@@ -55,7 +61,7 @@ export function describeDelivery(path: string, summary: Summary, isPlanOnly = fa
   if (withheld === undefined) return lists;
   const word = quoteWord(path);
   const deliver =
-    withheld === 'conflict' ? `--use-project ${word} to replace the whole mount` : '--delete-files to deliver it';
+    withheld === 'conflict' ? `--use-project ${word} to replace ${replaced}` : '--delete-files to deliver it';
   return [
     `warning: ${path}: nothing is delivered, because ${REASONS[withheld]}`,
     ...list('conflicts in', conflicts),

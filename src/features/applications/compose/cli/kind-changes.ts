@@ -17,7 +17,12 @@ import { confirmUp, type UpFlags } from './up-flags.ts';
 // A bind's data is either at its path or in a volume. A change of kind must not give a service the outdated one.
 
 /** Refuses a change of kind that would lose data, or asks first. `project` excludes this deployment's imports. */
-export async function expectDataKept(client: ApiClient, project: Project, flags: UpFlags): Promise<void> {
+export async function expectDataKept(
+  client: ApiClient,
+  project: Project,
+  flags: UpFlags,
+  readsMachine = true,
+): Promise<void> {
   const sorted = [...sortMounts(project).values()];
   const onHost = sorted.flatMap(({ binds }) => binds.map(({ source }) => source)).filter(isDataPath);
   const copied = sorted.flatMap(({ mounts }) => mounts.filter(({ type }) => type === 'bind'));
@@ -27,7 +32,7 @@ export async function expectDataKept(client: ApiClient, project: Project, flags:
   if (used === undefined) return;
   for (const source of new Set(copied.map((mount) => mount.source))) {
     const kind = declaredBindKind(project, source);
-    if (kind === 'copied' && !project.relativePaths.has(source) && !existsSync(source))
+    if (readsMachine && kind === 'copied' && !project.relativePaths.has(source) && !existsSync(source))
       throw new TaskOrgError('refused', `${source} cannot be copied: this machine does not have it`, {
         hint: 'run this on the machine that has its files',
       });

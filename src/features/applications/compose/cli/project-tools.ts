@@ -23,5 +23,5 @@ export { describeAction } from './up-plan.ts';
 export { Diagnostics } from '../loader/diagnostics.ts';
 export { parseEnvFile } from '../loader/env-file.ts';
 export { TOO_LARGE } from '../files-schemas.ts';
-export { looksLikeFile, storedOptions } from '../stored-project.ts';
+export { looksLikeFile, mountSettings, storedOptions } from '../stored-project.ts';
 export { projectValues } from '../translate/values.ts';

@@ -112,7 +112,7 @@ export async function prepare(
   setProjectReplication(loaded, replication);
   const current = await withImportedBinds(client, chosen);
   if (flags.importBinds && isStrict(flags)) await expectOriginalsUnchanged(client, current);
-  if (!adopting && !stored) await expectDataKept(client, current, flags);
+  if (!adopting && !stored) await expectDataKept(client, current, flags, options.bindSources === undefined);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
   const services = serviceMounts(project);
@@ -120,9 +120,10 @@ export async function prepare(
   const present = adopting ? [] : await deployedTasksOf(client, project.name);
   const deployed = remainingTasks(project, present, flags.removeOrphans);
   const fromCluster = stored && storedMounts(project, deployed, stored);
-  const { seeds = new Map<string, string>() } = options;
+  const { seeds = new Map<string, string>(), bindSources } = options;
   const mountPlan =
-    fromCluster?.mounts ?? (await prepareMounts({ ...project, deployed, seeds }, services, (one) => !seeds.has(one)));
+    fromCluster?.mounts ??
+    (await prepareMounts({ ...project, deployed, seeds, bindSources }, services, (one) => !seeds.has(one)));
   const whole = translateProject(project, mountPlan);
   expectBackedUp(whole, imports);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
@@ -165,6 +166,10 @@ export async function prepare(
     if (isKeepable(files) && sizeBytes <= LIMITS.rpcFrameBytes) Object.assign(request, { project: files, isPartial });
     else project.diagnostics.warnings.add(`the cluster does not keep these files: ${TOO_LARGE}`);
   }
+  const withSource = (holding: (typeof holdings)[number]) => {
+    const path = bindSources?.get(holding.volume);
+    return path === undefined ? holding : { ...holding, path };
+  };
   const untouched = deployed.flatMap(({ name }) => (request.keep?.includes(name) ? name : []));
   return {
     project,
@@ -175,6 +180,6 @@ export async function prepare(
     request,
     imports,
     wholePlan: mountPlan,
-    mountPlan: { ...mountPlan, holdings },
+    mountPlan: { ...mountPlan, holdings: holdings.map(withSource) },
   };
 }

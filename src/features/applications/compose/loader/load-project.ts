@@ -26,6 +26,8 @@ export interface LoadOptions {
   readonly readBytes?: (path: string) => Uint8Array | undefined;
   /** By volume: the binds that keep these seeds, and whose directories are not read. */
   readonly seeds?: ReadonlyMap<string, string>;
+  /** By volume: where the files of binds and adopted folders are read, in place of their own paths. */
+  readonly bindSources?: ReadonlyMap<string, string>;
   readonly files?: readonly string[] | undefined;
   readonly name?: string | undefined;
   readonly directory?: string | undefined;

@@ -15,6 +15,10 @@ export interface Comparison {
   readonly isDrifted: boolean;
   /** What `up` would ask about or warn of, in a sentence each. */
   readonly questions: readonly string[];
+  /** The same for git's files, which count even if no task would change. */
+  readonly fileQuestions?: readonly string[];
+  /** By name: why the binds in `after.undelivered` cannot get git's files. */
+  readonly obstacles?: Readonly<Record<string, string>>;
   /** Binds that are not delivered until a person chooses how. An approval alone does not answer these. */
   readonly withheld: readonly string[];
   /** What the allow-lists refuse. */
@@ -52,8 +56,9 @@ function questionsAboutFiles(state: ClusterState, stack: string, link: Link, fou
       `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit; to keep it, commit the files of task-org compose -p ${stack} checkout DIR`,
     ...changed.map(
       ({ name }) =>
-        `its files in ${name} have changed, and an approval does not deliver them, since that folder's data is in the cluster; copy them with task-org compose -p ${stack} cp, or let git deliver them: rename the folder, and mount it with :ro`,
+        `its files in ${name} have changed, and an approval does not deliver them, since ${found.obstacles?.[name]}; copy them there yourself, or let git deliver them: rename that path in git, and bind it by its relative path`,
     ),
+    ...(found.fileQuestions ?? []),
   ];
 }
 

@@ -1,9 +1,10 @@
 import type { Stats } from 'node:fs';
-import { chmod, cp, lchown, lstat, mkdir, readdir } from 'node:fs/promises';
+import { cp, lstat, mkdir, readdir } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { unpackFiles } from '#services/archive/unpack.ts';
+import { copyMetadata } from '#features/data/project-volumes/client.ts';
 import { GIT_LIMITS } from '../model.ts';
 import type { Checkout } from './checkout.ts';
 
@@ -50,29 +51,31 @@ async function* onlyDeployed(
   for (const name of names) yield* onlyDeployed(deployed, real, join(path, name));
 }
 
-/** A new entry belongs to the owner of its directory. The executable bit is git's. */
-async function copyMetadata(deployed: string | undefined, real: string, parent?: Stats): Promise<void> {
-  const [found, present] = [deployed === undefined ? undefined : await statOf(deployed), await lstat(real)];
-  const isSameKind = found?.isDirectory() === present.isDirectory() && found.isFile() === present.isFile();
-  const old = isSameKind ? found : undefined;
-  const owner = old ?? parent;
-  if (owner && process.getuid?.() === 0) await lchown(real, owner.uid, owner.gid);
-  if (old?.isDirectory() || (old?.isFile() && (old.mode & 0o100) === (present.mode & 0o100)))
-    await chmod(real, old.mode & 0o7777);
-  for (const name of present.isDirectory() ? await readdir(real) : [])
-    await copyMetadata(old && deployed && join(deployed, name), join(real, name), owner);
+/** Those of the paths that `.gitignore` excludes. */
+export async function ignoredAmong(checkout: Checkout, paths: readonly string[]): Promise<Set<string>> {
+  const input = paths.map((path) => `./${checkout.nameOf(path)}\0`).join('');
+  const listed = input && (await checkout.git(['check-ignore', '--no-index', '-z', '--stdin'], { input, accepts: 1 }));
+  return new Set(listed.split('\0').flatMap((name) => (name ? join(checkout.root, name) : [])));
 }
 
-/** Gives git's version of a bind, at `real`, what git cannot have. `deployed` has the version that the cluster has. */
-export async function alignBind(checkout: Checkout, deployed: string, real: string): Promise<void> {
+/**
+ * Gives git's version of a bind, at `real`, what git cannot have. `deployed` has the version that the cluster has. An ignored file for
+ * which `wasInGit` holds has been deleted by a commit.
+ */
+export async function alignBind(
+  checkout: Checkout,
+  deployed: string,
+  real: string,
+  wasInGit: (path: string) => boolean = () => false,
+): Promise<void> {
   const missing: [path: string, isEmpty: boolean][] = [];
   for await (const one of onlyDeployed(deployed, real)) missing.push(one);
-  const nameOf = (path: string): string => `./${checkout.nameOf(join(real, path))}`;
-  const input = missing.map(([path]) => `${nameOf(path)}\0`).join('');
-  const listed = input && (await checkout.git(['check-ignore', '--no-index', '-z', '--stdin'], { input, accepts: 1 }));
-  const ignored = new Set(listed.split('\0'));
+  const ignored = await ignoredAmong(
+    checkout,
+    missing.map(([path]) => join(real, path)),
+  );
   for (const [path, isEmpty] of missing)
-    if (isEmpty || ignored.has(nameOf(path)))
+    if (isEmpty || (ignored.has(join(real, path)) && !wasInGit(join(real, path))))
       await cp(join(deployed, path), join(real, path), { recursive: true, verbatimSymlinks: true });
   await copyMetadata(deployed, real);
 }

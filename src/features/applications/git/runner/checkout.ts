@@ -1,13 +1,13 @@
-import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs';
-import { mkdir, realpath, rm } from 'node:fs/promises';
-import { dirname, join, relative } from 'node:path';
+import { existsSync, lstatSync, readFileSync, realpathSync, statSync } from 'node:fs';
+import { copyFile, mkdir, realpath, rm } from 'node:fs/promises';
+import { basename, dirname, join, relative } from 'node:path';
 import { TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { type GitOptions, git } from '../git-program.ts';
 import { GIT_LIMITS } from '../model.ts';
 import type { Source } from './protocol.ts';
-import { decryptInPlace, isEncrypted, MAX_ENCRYPTED_BYTES } from './sops.ts';
+import { decryptInPlace, ENCRYPTED_SUFFIXES, isEncrypted } from './sops.ts';
 
 export interface Entry {
   /** It is absolute. */
@@ -18,7 +18,19 @@ export interface Entry {
 }
 
 const [SUBMODULE, LINK] = ['160000', '120000'];
-const LFS_POINTER = 'version https://git-lfs.github.com/spec/';
+/** Git's filters store these in place of a file's content, and only a clone that has the filter gets the content back. */
+const FILTERED = [
+  {
+    start: 'version https://git-lfs.github.com/spec/',
+    what: 'stored with Git LFS, which is not fetched',
+    hint: 'commit the file itself',
+  },
+  {
+    start: '\0GITCRYPT\0',
+    what: 'encrypted with git-crypt, which the cluster cannot decrypt',
+    hint: 'encrypt it with SOPS instead, or keep it out of git',
+  },
+];
 
 /** The loader reads files synchronously. It is stopped with this, and runs again once the file is decrypted. */
 class StillEncrypted extends Error {}
@@ -89,6 +101,15 @@ export class Checkout {
     return real;
   }
 
+  /** Creates a directory that git does not have, and returns its real path. No link on the way may lead out. */
+  async createDirectory(path: string): Promise<string> {
+    const existing = this.locate(path);
+    if (existing !== undefined) return existing;
+    const real = join(await this.createDirectory(dirname(path)), basename(path));
+    await mkdir(real);
+    return real;
+  }
+
   /** The files at and below a path that `locate` has returned. */
   below(real: string): Entry[] {
     return this.entries.filter(({ path }) => isWithin(path, real));
@@ -99,10 +120,38 @@ export class Checkout {
     const real = this.locate(path);
     if (real === undefined || !statSync(real).isFile()) return undefined;
     const bytes = readFileSync(real);
-    if (bytes.toString('latin1', 0, LFS_POINTER.length) === LFS_POINTER)
-      throw refusal(`${this.nameOf(real)} is stored with Git LFS, which is not fetched`, 'commit the file itself');
+    const filter = FILTERED.find(({ start }) => bytes.toString('latin1', 0, start.length) === start);
+    if (filter !== undefined) throw refusal(`${this.nameOf(real)} is ${filter.what}`, filter.hint);
     if (!this.decrypted.has(real) && isEncrypted(bytes)) throw new StillEncrypted(real);
     return bytes;
+  }
+
+  /** Returns the encrypted file that takes the place of `path`, if git lacks that. */
+  standIn(path: string): string | undefined {
+    const isFile = (real: string | undefined): boolean => real !== undefined && this.below(real)[0]?.path === real;
+    if (this.below(this.locate(path) ?? path).length > 0) return undefined;
+    return ENCRYPTED_SUFFIXES.map((suffix) => path + suffix).find((one) => isFile(this.locate(one)));
+  }
+
+  /** Like `read`, for a result of `standIn`. Any other encryption than that of SOPS would reach the service as it is. */
+  readStandIn(path: string): Buffer | undefined {
+    const bytes = this.read(path);
+    if (this.decrypted.has(this.locate(path) ?? path)) return bytes;
+    throw refusal(`${this.nameOf(path)} is not encrypted with SOPS`, 'encrypt it with sops, or give it another name');
+  }
+
+  /** The files at and below a path that git has although `.gitignore` excludes them. */
+  async forcedFiles(real: string): Promise<string[]> {
+    const args = [
+      'ls-files',
+      '-z',
+      '--cached',
+      '--ignored',
+      '--exclude-standard',
+      '--',
+      `:(literal)${this.nameOf(real)}`,
+    ];
+    return (await this.git(args)).split('\0').flatMap((name) => (name ? join(this.root, name) : []));
   }
 
   /** Runs `work`, and runs it again after each file that had to be decrypted for it. */
@@ -117,9 +166,13 @@ export class Checkout {
       }
   }
 
-  /** Decrypts the files of a bind, and refuses those that git has only a pointer to. */
+  /** Decrypts the files of a bind, and refuses those whose content git lacks. A stand-in in it is also written under its plain name. */
   async prepareBind(real: string): Promise<void> {
-    for (const { path, mode, sizeBytes } of this.below(real))
-      if (mode !== LINK && sizeBytes <= MAX_ENCRYPTED_BYTES) await this.decrypting(() => this.read(path));
+    for (const { path } of this.below(real).filter(({ mode }) => mode !== LINK)) {
+      await this.decrypting(() => this.read(path));
+      const suffix = ENCRYPTED_SUFFIXES.find((one) => path.endsWith(one));
+      const plain = suffix && path !== real && this.decrypted.has(path) && path.slice(0, -suffix.length);
+      if (plain && lstatSync(plain, { throwIfNoEntry: false }) === undefined) await copyFile(path, plain);
+    }
   }
 }

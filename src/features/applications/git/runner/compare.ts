@@ -1,15 +1,13 @@
-import { join, resolve } from 'node:path';
-import type { ApiClient } from '#client/api-client.ts';
+import { resolve } from 'node:path';
 import { TaskOrgError } from '#model/errors.ts';
-import { isWithin } from '#model/host-access.ts';
 import { shortList } from '#model/short-list.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import type { DeployView, StoredProject } from '#features/applications/compose/schemas.ts';
-import type { MountPlan } from '#features/data/project-volumes/document.ts';
+import { isAdoptedSeed } from '#features/data/project-volumes/document.ts';
 import { fitted, GIT_LIMITS } from '../model.ts';
-import { alignBind, downloadSeed, hasContent } from './binds.ts';
 import { Checkout } from './checkout.ts';
-import { differenceOfFiles, differenceOfPaths } from './difference.ts';
+import { Deliveries } from './deliveries.ts';
+import { differenceOfFiles } from './difference.ts';
 import { partFromGit } from './env-files.ts';
 import { clientOf, GitProject, shortHash } from './project.ts';
 import type { Answers, Requests } from './protocol.ts';
@@ -38,37 +36,6 @@ function storedDigest(
   );
 }
 
-/** Decides for each bind whether it gets git's files, and prepares those that do. A bind without files in git keeps what it has. */
-async function prepareBinds(client: ApiClient, checkout: Checkout, files: GitProject, holdings: MountPlan['holdings']) {
-  const kept = new Map<string, string>();
-  const [fromGit, questions, differences] = [[] as string[], [] as string[], [] as string[]];
-  const undelivered = new Map<string, string>();
-  for (const { volume, path, adoptedFrom, isData, isLive } of new Map(
-    holdings.map((one) => [one.volume, one]),
-  ).values()) {
-    const source = path ?? adoptedFrom;
-    if (source === undefined) continue;
-    const [name, seed] = [files.nameOf(source) || '.', files.view?.seeds[volume]];
-    const real = isWithin(source, checkout.root) ? checkout.locate(source) : undefined;
-    const isInCluster = adoptedFrom !== undefined || (isLive && seed !== undefined);
-    if (!hasContent(checkout, real) || isInCluster) {
-      if (hasContent(checkout, real)) undelivered.set(name, real);
-      if (seed !== undefined) kept.set(volume, seed);
-      else if (path !== undefined && real === undefined && (!isData || tools.looksLikeFile(path)))
-        questions.push(`git has no ${checkout.nameOf(path)}, so that bind would be an empty directory`);
-      continue;
-    }
-    fromGit.push(name);
-    await checkout.prepareBind(real);
-    const deployed = checkout.scratch(join('.binds', volume, 'content'));
-    if (seed === undefined || !(await downloadSeed(client, seed, deployed))) continue;
-    await alignBind(checkout, deployed, real);
-    const hasSecrets = isWithin(files.directory, real) || [...checkout.decrypted].some((one) => isWithin(one, real));
-    if (!hasSecrets) differences.push(await differenceOfPaths(deployed, real, name));
-  }
-  return { kept, fromGit, questions, differences, undelivered };
-}
-
 const isChange = ({ action }: DeployView['steps'][number]): boolean => ['create', 'update', 'remove'].includes(action);
 
 /** The variables that the deployed files leave unset too. */
@@ -78,19 +45,20 @@ function unsetBefore(stack: string, stored: StoredProject | undefined): string[]
 }
 
 /** Plans the deployment of a stack's files in git. Nothing in the cluster changes before `upload`. */
-export async function compare({ source, known, deployed, choices }: Requests['compare']) {
+export async function compare({ source, known, deployed, choices, isUpgraded }: Requests['compare']) {
   // Each stack gets a checkout of its own, because its binds are changed in place.
   const [checkout, client] = [await Checkout.create(source), clientOf(source)];
   const files = await GitProject.open(client, checkout, known);
   // The flags that name a bind are relative to the stack's folder.
   process.chdir(files.directory);
-  const { holdings } = await files.load(client);
+  const { binds: mounted } = await files.load(client);
   const [digest, before] = [files.digest(), files.view?.project];
-  const binds = await prepareBinds(client, checkout, files, holdings);
+  const binds = new Deliveries(client, checkout, files);
+  for (const bind of mounted) await binds.add(bind, isUpgraded);
   const asked = new Set<string>();
   const flags = { ...choices, ignoresTimes: true, onQuestion: (question: string) => asked.add(question) };
   const edit = await checkout.decrypting(() =>
-    tools.prepareEdit(client, { ...files.options(), seeds: binds.kept }, flags),
+    tools.prepareEdit(client, { ...files.options(), seeds: binds.kept, bindSources: binds.sources }, flags),
   );
   const { request, plan, project } = edit;
   const after = request.project;
@@ -109,10 +77,20 @@ export async function compare({ source, known, deployed, choices }: Requests['co
   const others = before === undefined ? await tools.otherNames(client, project) : [];
   const isEncrypted = (name: string): boolean =>
     [...checkout.decrypted].some((path) => path.startsWith(resolve(files.directory, name)));
-  const deliveries = edit.binds.view.map((bind) => ({
-    isWithheld: bind.withheld !== undefined,
-    lines: tools.describeDelivery(bind.path, bind, true, `git approve ${known.stack}`),
-  }));
+  const deliveries = edit.binds.view.map((bind) => {
+    const replaced = isAdoptedSeed(wanted[bind.volume]) ? "only git's files in it" : undefined;
+    const lines = tools.describeDelivery(bind.path, bind, true, `git approve ${known.stack}`, replaced);
+    return { isWithheld: bind.withheld !== undefined, lines };
+  });
+  for (const { name, volume = '' } of mounted) {
+    const real = binds.sources.get(volume);
+    if (real === undefined || !edit.binds.undelivered.includes(volume)) continue;
+    if (edit.binds.view.some((one) => one.volume === volume && one.withheld)) continue;
+    if (choices.useCluster?.some((one) => resolve(one) === real))
+      binds.notes.push(`${name} has kept the cluster's files, as was chosen with --use-cluster`);
+    else binds.undelivered.set(name, { real, reason: 'the cluster has the data of that live folder' });
+  }
+  const { formerDirectory } = files;
   const difference = [
     ...plan.steps.filter(isChange).map((step) => `${step.service || step.task} ${tools.describeAction(step)}\n`),
     ...deliveries.flatMap(({ isWithheld, lines }) => (isWithheld ? [] : lines.map((line) => `${line}\n`))),
@@ -127,11 +105,15 @@ export async function compare({ source, known, deployed, choices }: Requests['co
       paths,
       stored,
       ...(binds.undelivered.size > 0 && {
-        undelivered: [...binds.undelivered].map((one) => ({ name: one[0], digest: files.digest([one]) })),
+        undelivered: [...binds.undelivered].map(([name, { real }]) => ({ name, digest: files.digest([[name, real]]) })),
       }),
+      ...(isUpgraded && formerDirectory !== undefined && formerDirectory.length <= 1024 && { formerDirectory }),
     },
     changesTasks: plan.steps.some(isChange),
-    isDrifted: isEdited && presentAt(paths) !== stored,
+    // A rollback to a spec without a seed leaves the later files in an adopted folder.
+    isDrifted: (isEdited && presentAt(paths) !== stored) || (binds.isAdoptedOutdated && deployed?.digest === digest),
+    fileQuestions: binds.fileQuestions,
+    obstacles: Object.fromEntries([...binds.undelivered].map(([name, { reason }]) => [name, reason])),
     questions: [
       ...(unset.length > 0 ? [`neither git nor the cluster sets ${shortList(unset, NAMES_SHOWN)}`] : []),
       ...[...binds.questions, ...asked, ...edit.renamed, ...(edit.abandoned ? [edit.abandoned] : [])],
@@ -148,14 +130,19 @@ export async function compare({ source, known, deployed, choices }: Requests['co
         : difference,
     notes: [
       ...(plan.endsHistory ?? []),
-      ...[...binds.undelivered.keys()].map(
-        (name) => `git's files in ${name} are not delivered, because that folder's data is in the cluster`,
+      ...[...binds.undelivered].map(
+        ([name, { reason }]) => `git's files in ${name} are not delivered, because ${reason}`,
       ),
+      ...binds.notes,
       ...project.diagnostics.warnings,
     ]
       .slice(0, NAMES_SHOWN)
       .map((text) => fitted(inRepository(text).slice(0, 300))),
-    hasLiveFolders: holdings.some(({ isLive }) => isLive) || (project.choices?.live?.length ?? 0) > 0,
+    hasLiveFolders: edit.wholePlan.holdings.some(({ isLive }) => isLive) || (project.choices?.live?.length ?? 0) > 0,
   };
-  return { ...answer, upload: () => edit.upload(() => {}) };
+  const upload = async (): Promise<void> => {
+    for (const one of binds.uploads) await one();
+    await edit.upload(() => {});
+  };
+  return { ...answer, upload };
 }

@@ -9,6 +9,8 @@ import { variablesIn } from './env-files.ts';
 // Describes what a commit changes, for the person who approves it. It shows no value of a variable or a secret.
 
 const NAMES_SHOWN = 20;
+/** A larger file is only named, like a binary one. */
+const MAX_COMPARED_BYTES = 1024 ** 2;
 
 /** A unified difference of two files or directories, which are called `name` in it. */
 export async function differenceOfPaths(before: string, after: string, name: string): Promise<string> {
@@ -23,7 +25,9 @@ export async function differenceOfPaths(before: string, after: string, name: str
     before,
     after,
   ];
-  const text = await git(args, { cwd: '/', accepts: 1 });
+  // A difference is only shown, so one that is too long or takes too long must not keep the commit from being deployed.
+  const options = { cwd: '/', accepts: 1, settings: [`core.bigFileThreshold=${MAX_COMPARED_BYTES}`] };
+  const text = await git(args, options).catch(() => `${name}: changes, which are too long to be shown\n`);
   const withoutRoots = text.replaceAll(before.slice(1), name).replaceAll(after.slice(1), name);
   return withoutRoots.replace(/^(diff --git|index) .*\n/gm, '');
 }

@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto';
-import { basename, join, relative, resolve } from 'node:path';
+import { basename, isAbsolute, join, relative, resolve } from 'node:path';
 import { decodeTextFile } from '#adapters/host/text-file.ts';
 import { ApiClient } from '#client/api-client.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
@@ -9,15 +9,29 @@ import { SCHEDULED_HEADER } from '#model/wire.ts';
 import { type LoadOptions, loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import type { ProjectView } from '#features/applications/compose/schemas.ts';
 import { deployedTasksOf } from '#features/data/project-volumes/client.ts';
-import { type MountPlan, planMounts } from '#features/data/project-volumes/document.ts';
+import { planMounts } from '#features/data/project-volumes/document.ts';
+import { CLONES_DIRECTORY } from '../model.ts';
+import { hasContent } from './binds.ts';
 import type { Checkout } from './checkout.ts';
 import { namesIn, withClusterVariables } from './env-files.ts';
 import type { KnownStack, Source } from './protocol.ts';
 
 const tools = await loadProjectTools();
 
-/** An encrypted file stands in for the plain one, which `.gitignore` usually excludes. */
-const ENCRYPTED_SUFFIXES = ['.enc', '.sops'];
+/** A path that the stack's services mount, or the outermost of several that are stored together. */
+export interface Bind {
+  /** As the stored project has it: relative to the stack's folder, unless the files give an absolute path. */
+  readonly name: string;
+  /** Its place in the checkout, and the real path of what git has for it. */
+  readonly path: string | undefined;
+  readonly real: string | undefined;
+  /** Absent for a path that stays on its machine. */
+  readonly volume?: string;
+  readonly isAdopted?: boolean;
+  readonly isWritten?: boolean;
+  /** Why it cannot get git's files. */
+  readonly obstacle?: string | undefined;
+}
 
 export const clientOf = ({ socket }: Source): ApiClient =>
   new ApiClient({ host: `unix:${socket}`, headers: { [SCHEDULED_HEADER]: '1' } });
@@ -27,19 +41,23 @@ export const shortHash = (value: unknown): string => hash('sha256', JSON.stringi
 /** A stack's files: those in its folder of a commit, and those that only the cluster has. */
 export class GitProject {
   readonly directory: string;
+  /** Where the folder was before git deployed it. The project may name its own files by their absolute paths there. */
+  readonly formerDirectory: string | undefined;
+  readonly known: KnownStack;
   readonly view: ProjectView | undefined;
   /** The files that git has supplied, relative to the stack's folder. */
   readonly supplied = new Set<string>();
   readonly #checkout: Checkout;
-  readonly #known: KnownStack;
   /** Maps the name of each file and bind that was looked up in git to its real path there. */
   readonly #inputs = new Map<string, string>();
 
   constructor(checkout: Checkout, known: KnownStack, view?: ProjectView) {
     this.directory = resolve(checkout.root, known.path);
+    const last = view?.project.directory;
+    this.formerDirectory = known.formerDirectory ?? (last?.includes(`/${CLONES_DIRECTORY}/`) ? undefined : last);
     this.view = view;
     this.#checkout = checkout;
-    this.#known = known;
+    this.known = known;
   }
 
   static async open(client: ApiClient, checkout: Checkout, known: KnownStack): Promise<GitProject> {
@@ -55,6 +73,18 @@ export class GitProject {
     const real = this.#checkout.locate(path);
     if (real !== undefined) this.#inputs.set(this.nameOf(path), real);
     return real;
+  }
+
+  /** The place in the checkout of a path that the project names. Undefined for a path of the machine outside the former clone. */
+  #inCheckout(path: string): string | undefined {
+    const { root } = this.#checkout;
+    const former = this.formerDirectory;
+    if (isWithin(path, root)) return path;
+    if (former === undefined) return undefined;
+    // The folder may have been copied into the repository. Then nothing is known about its surroundings.
+    const isKnown = isWithin(path, former) || former.endsWith(`/${this.#checkout.nameOf(this.directory)}`);
+    const place = resolve(this.directory, relative(former, path));
+    return isKnown && isWithin(place, root) ? place : undefined;
   }
 
   /** Covers the content and the executable bit of git's files at these paths, by default at all inputs so far. */
@@ -76,21 +106,19 @@ export class GitProject {
   }
 
   #fromGit(path: string): Buffer | undefined {
-    for (const suffix of ['', ...ENCRYPTED_SUFFIXES]) {
-      const real = this.#checkout.locate(path + suffix);
-      // A file counts as an input even if it cannot be decrypted, so that a corrected one is tried again.
-      if (real !== undefined && this.#checkout.below(real)[0]?.path === real) this.use(path + suffix);
-      const bytes = this.#checkout.read(path + suffix);
-      if (bytes !== undefined) return bytes;
-    }
-    return undefined;
+    const standIn = this.#checkout.standIn(path);
+    const real = this.#checkout.locate(standIn ?? path);
+    // A file counts as an input even if it cannot be decrypted, so that a corrected one is tried again.
+    if (real !== undefined && this.#checkout.below(real)[0]?.path === real) this.use(standIn ?? path);
+    return standIn === undefined ? this.#checkout.read(path) : this.#checkout.readStandIn(standIn);
   }
 
   readonly #readBytes = (given: string): Buffer | undefined => {
     const path = resolve(given);
     const [name, stored] = [this.nameOf(path), this.#stored(path)];
-    if (stored !== undefined && !isWithin(path, this.#checkout.root)) return stored.bytes;
-    const [bytes, wasFromGit] = [this.#fromGit(path), this.#known.fromGit.includes(name)];
+    const place = this.#inCheckout(path);
+    if (stored !== undefined && place === undefined) return stored.bytes;
+    const [bytes, wasFromGit] = [this.#fromGit(place ?? path), this.known.fromGit.includes(name)];
     if (bytes === undefined) {
       // Variables and secrets always stay. A Compose file stays only if it is a local addition, such as an override.
       const isGone =
@@ -109,7 +137,7 @@ export class GitProject {
       const bytes = this.#readBytes(path);
       return bytes && decodeTextFile(bytes, path);
     };
-    const base = { cwd: this.#checkout.root, directory, readFile, readBytes: this.#readBytes, name: this.#known.stack };
+    const base = { cwd: this.#checkout.root, directory, readFile, readBytes: this.#readBytes, name: this.known.stack };
     if (this.view === undefined) return { ...base, environment: {} };
     const kept = this.view.project;
     const inFolder = (names: readonly string[]): string[] => names.map((name) => resolve(directory, name));
@@ -131,8 +159,8 @@ export class GitProject {
   }
 
   /** Loads the project, and records its inputs. Throws invalid_input. */
-  async load(client: ApiClient): Promise<{ project: Project; holdings: MountPlan['holdings'] }> {
-    const { stack } = this.#known;
+  async load(client: ApiClient): Promise<{ project: Project; binds: Bind[] }> {
+    const { stack } = this.known;
     const choices = (await tools.fetchAdoption(client, stack))?.choices;
     const deployed = await deployedTasksOf(client, stack);
     const project = await this.#checkout.decrypting(() => {
@@ -156,16 +184,45 @@ export class GitProject {
             'the clone is never mounted, so a path of the machine must be absolute',
           );
     diagnostics.throwErrors();
-    const { holdings } = planMounts(project, tools.serviceMounts(project));
-    for (const { path, adoptedFrom, volume } of holdings) {
-      const source = path ?? adoptedFrom;
-      if (source === undefined) continue;
-      if (isWithin(source, this.#checkout.root)) this.use(source);
-      else if (path !== undefined && this.view?.seeds[volume] === undefined)
-        throw new TaskOrgError('invalid_input', `the bind ${path} leads out of the repository`, {
+    return { project, binds: [...this.#volumeBinds(project), ...this.#machineBinds(project)] };
+  }
+
+  #volumeBinds(project: Project): Bind[] {
+    const plan = planMounts(project, tools.serviceMounts(project));
+    const names = tools.mountSettings(project, plan).binds;
+    const mounts = [...plan.fields.values()].flatMap(({ volumes }) => volumes);
+    return [...new Map(plan.holdings.map((one) => [one.volume, one]))].flatMap(([volume, holding]): Bind | [] => {
+      const source = holding.path ?? holding.adoptedFrom;
+      if (source === undefined) return [];
+      const [path, isAdopted] = [this.#inCheckout(source), holding.adoptedFrom !== undefined];
+      const real = path && this.use(this.#checkout.standIn(path) ?? path);
+      const isSeeded = this.view?.seeds[volume] !== undefined;
+      if (!isAdopted && !isSeeded && path !== source && real === undefined)
+        throw new TaskOrgError('invalid_input', `the bind ${source} leads out of the repository`, {
           hint: 'move its files into it',
         });
-    }
-    return { project, holdings };
+      const isWritten = isAdopted ? mounts.some((one) => one.name === volume && !one.readOnly) : holding.isData;
+      const obstacle =
+        (holding.isLive && isSeeded && 'the cluster has the data of that live folder') ||
+        (isAdopted && !isWritten && 'that adopted folder is a volume which no service writes to') ||
+        undefined;
+      const name = isAbsolute(names[volume] ?? '') ? source : this.nameOf(path ?? source) || '.';
+      return { name, path, real, volume, isAdopted, isWritten, obstacle };
+    });
+  }
+
+  /** The paths in the former clone that are bound as paths of the machine, if git has files there. */
+  #machineBinds(project: Project): Bind[] {
+    const sources = [...tools.sortMounts(project).values()].flatMap(({ binds }) => binds.map(({ source }) => source));
+    const relatives = new Map([...project.hostPaths].map(([path, host]) => [host, path]));
+    return [...new Set(sources)].flatMap((name) => {
+      const path = relatives.get(name) ?? this.#inCheckout(name);
+      if (!hasContent(this.#checkout, path)) return [];
+      // A service that mounts whole projects, as an editor does, would be held by the commits of all of them.
+      if (this.#checkout.below(path).some((one) => COMPOSE_FILE_NAMES.some((file) => file === basename(one.path))))
+        return [];
+      this.#inputs.set(this.nameOf(path), path);
+      return { name, path, real: path, obstacle: 'that is a path of the machine' };
+    });
   }
 }

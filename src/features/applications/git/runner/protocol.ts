@@ -20,11 +20,19 @@ export interface KnownStack {
   readonly path: string;
   /** Its files and binds that have come from git before. */
   readonly fromGit: readonly string[];
+  readonly formerDirectory?: string | undefined;
 }
 
 export interface Requests {
   scan: { source: Source; patterns: readonly string[]; known: readonly KnownStack[] };
-  compare: { source: Source; known: KnownStack; deployed?: Deployed | undefined; choices: Choices };
+  /** `isUpgraded`: the cluster supports `DELIVERY_VERSION`. */
+  compare: {
+    source: Source;
+    known: KnownStack;
+    deployed?: Deployed | undefined;
+    choices: Choices;
+    isUpgraded: boolean;
+  };
   /** Uploads the binds of the stack that was compared last. */
   upload: object;
 }

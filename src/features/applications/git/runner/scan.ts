@@ -59,8 +59,8 @@ export async function scan({ source, patterns, known }: Requests['scan']): Promi
       warnings.push(`${path} is ignored, since ${problem}`);
       continue;
     }
-    const fromGit = known.find((one) => one.stack === stack)?.fromGit ?? [];
-    const project = await GitProject.open(client, checkout, { stack, path, fromGit });
+    const earlier = known.find((one) => one.stack === stack);
+    const project = await GitProject.open(client, checkout, { fromGit: [], ...earlier, stack, path });
     // The comparison reports a mistake. The digest then covers the files that were read up to it.
     await project.load(client).catch((error: unknown) => (mayPass(error) ? Promise.reject(error) : undefined));
     stacks.push({ stack, path, digest: project.digest() });

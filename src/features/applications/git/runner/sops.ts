@@ -3,15 +3,16 @@ import { tryProgram } from '#adapters/process/run-program.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseJson } from '#model/json.ts';
 import { isRecord } from '#model/schema-check.ts';
+import { GIT_LIMITS } from '../model.ts';
 
-export const MAX_ENCRYPTED_BYTES = 1024 * 1024;
-const TIMEOUT_MS = 30_000;
+/** An encrypted file with such a suffix stands in for the plain one, which `.gitignore` usually excludes. */
+export const ENCRYPTED_SUFFIXES = ['.enc', '.sops'];
+const TIMEOUT_MS = 120_000;
 /** A file may name key servers. This proxy address keeps sops from reaching them, since nothing listens there. */
 const NO_NETWORK = 'http://127.0.0.1:1';
 
 /** Each format of SOPS has this field: as a key of YAML, JSON or INI, or as `sops_mac` in a file of variables. */
 export const isEncrypted = (bytes: Buffer): boolean =>
-  bytes.length <= MAX_ENCRYPTED_BYTES &&
   bytes.includes('ENC[AES256_GCM,') &&
   /^[ \t]*("mac"|(sops_)?mac)[ \t]*[:=][ \t]*"?ENC\[AES256_GCM,/m.test(bytes.toString('latin1'));
 
@@ -36,7 +37,12 @@ export async function decryptInPlace(path: string, name: string, key: string | u
     ...{ HTTP_PROXY: NO_NETWORK, HTTPS_PROXY: NO_NETWORK, AWS_EC2_METADATA_DISABLED: 'true' },
   };
   const command = ['sops', '--config', '/dev/null', '--decrypt', '--input-type', format, '--output-type', format, path];
-  const { stdout, exitCode, failure } = await tryProgram(command, { env, encoding: 'latin1', timeoutMs: TIMEOUT_MS });
+  const { stdout, exitCode, failure } = await tryProgram(command, {
+    env,
+    encoding: 'latin1',
+    timeoutMs: TIMEOUT_MS,
+    maxOutputBytes: GIT_LIMITS.sizeBytes,
+  });
   if (failure?.kind === 'missing')
     throw new TaskOrgError('no_runtime', `${name} is encrypted, and the master lacks the program sops`, {
       hint: 'install it on every machine',

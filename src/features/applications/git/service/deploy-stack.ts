@@ -15,7 +15,7 @@ import { deployCommit, recordVerdict } from '../core/links.ts';
 import { decide } from '../core/verdict.ts';
 import { sealDifference } from '../credentials.ts';
 import { describeError, mayPass } from '../errors.ts';
-import { fitted, type Link } from '../model.ts';
+import { DELIVERY_VERSION, fitted, type Link } from '../model.ts';
 import type { Answers, KnownStack, Source } from '../runner/protocol.ts';
 import { permitOfPush } from './access.ts';
 import type { Runner } from './runner.ts';
@@ -43,6 +43,7 @@ export const knownStack = (stack: string, { path, deployed, attempt }: Link): Kn
   stack,
   path,
   fromGit: (deployed ?? attempt?.after)?.paths ?? [],
+  formerDirectory: (deployed ?? attempt?.after)?.formerDirectory,
 });
 
 /** Says why a stack whose files are fine cannot be deployed now. */
@@ -124,6 +125,7 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Verdic
     known: knownStack(stack, link),
     deployed: link.deployed,
     choices,
+    isUpgraded: clusterSupports(state(), DELIVERY_VERSION),
   });
   // The cluster's variables may select other files than at the scan. The next round scans again.
   if (found.after.digest !== link.latest.digest) return { state: 'pending', reason: 'its inputs have changed' };

@@ -23,7 +23,7 @@ import { HelperLink } from '#services/helper-link.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { allowsTarget } from '#features/applications/host-access/service.ts';
 import { CHOICES_VERSION, recordLive } from '#features/data/project-volumes/core.ts';
-import { mayBeBindOf } from '#features/data/project-volumes/document.ts';
+import { isAdoptedSeed, mayBeBindOf } from '#features/data/project-volumes/document.ts';
 import { release } from '../fuse/mount-point.ts';
 import { isDeletion, MAX_MESSAGE_BYTES } from '../fuse/protocol.ts';
 import {
@@ -136,7 +136,7 @@ export class Folders {
   async #recordIfBind(spec: TaskSpec, volume: string, directory: string): Promise<boolean> {
     const state = this.#ctx.driver.peer.state();
     const seed = (groupOwner(state, spec)?.spec ?? spec).volumes.find(({ name }) => name === volume)?.seed;
-    if (seed === undefined || !mayBeBindOf(spec.stack ?? '', volume, directory)) return false;
+    if (seed === undefined || isAdoptedSeed(seed) || !mayBeBindOf(spec.stack ?? '', volume, directory)) return false;
     if (clusterSupports(state, CHOICES_VERSION))
       await commitAndApply(this.#api, 'the live folder', recordLive.create(metaOf(this.#api), { volume, seed }));
     return true;
