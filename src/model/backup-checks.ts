@@ -58,4 +58,5 @@ export function checkFailure(check: LiveFindings | undefined): string {
 }
 
 /** Whether the volume may be the damaged side, so that the backup may be the only good copy. */
-export const mayBeDamaged = (check: LiveFindings): boolean => check.different + check.unreadable > 0;
+export const mayBeDamaged = (check: Pick<LiveFindings, 'different' | 'unreadable'>): boolean =>
+  check.different + check.unreadable > 0;

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { retry } from '#driver/retry.ts';
 import type { ChunkId, DataPart } from '#model/backups.ts';
 import { unreadableChunk } from '#model/chunk-id.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { ChunkStore } from '#ports/chunk-store.ts';
 import type { DataTrees } from '#ports/data-trees.ts';
@@ -23,6 +23,9 @@ interface Deps {
   readonly log: Log;
 }
 
+/** A chunk that is not on this machine is unreadable too, but no evidence of damage. */
+const isDamage = (error: unknown): boolean => unreadableChunk(error) !== undefined && !hasCode(error, 'not_found');
+
 export async function withRefetch<T>(
   deps: Deps,
   root: ChunkId | undefined,
@@ -39,9 +42,9 @@ export async function withRefetch<T>(
     },
     beforeRetry: (error) => {
       const { message } = toTaskOrgError(error);
-      deps.log.warn({ root, error: message }, 'a backup cannot be read here: what is damaged is fetched again');
+      deps.log.warn({ root, error: message }, 'a backup cannot be read here; its chunks are checked');
       // Verifying a large snapshot takes minutes.
-      onProgress('checking its data, of which a part is damaged here');
+      onProgress(`checking its data, of which a part ${isDamage(error) ? 'is damaged' : 'could not be read'} here`);
       return verifySnapshot(deps, root, signal);
     },
   });
@@ -146,7 +149,8 @@ async function refetch(
     if (tries > 1) await verifySnapshot(deps, root, signal);
     await deps.fetch(root, signal).catch((cause: unknown) => {
       const { code, message, hint, retryable } = toTaskOrgError(cause);
-      const what = `backup ${root.slice(-12)} is damaged on this machine and cannot be repaired: ${message}`;
+      const state = isDamage(error) ? 'damaged' : 'incomplete';
+      const what = `backup ${root.slice(-12)} is ${state} on this machine and cannot be repaired: ${message}`;
       throw new TaskOrgError(code, what, { cause, retryable, ...(hint === undefined ? {} : { hint }) });
     });
   }

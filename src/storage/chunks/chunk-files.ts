@@ -352,23 +352,25 @@ class ThreadChunkFiles implements OpenChunkFiles {
       const bytes = readWhole(this.#host, path, into);
       if (bytes === undefined) continue;
       if (bytes !== 'unreadable' && hash('sha256', bytes, 'buffer').equals(digest)) return bytes;
-      this.#quarantine(id, path);
-      return 'spoiled';
+      return this.#quarantine(id, path) ?? 'spoiled';
     }
     return 'missing';
   }
 
-  #quarantine(id: ChunkId, path: string): void {
+  /** Reads the file once more. If it is intact now, it stays in the store and is returned. */
+  #quarantine(id: ChunkId, path: string): Buffer<ArrayBuffer> | undefined {
     this.#pending.delete(id);
     const aside = join(this.#layout.spoiled, id);
     try {
       this.#host.renameSync(path, aside);
       // Another thread may have replaced the damaged file with a good one since it was read.
       const bytes = readWhole(this.#host, aside);
-      if (bytes instanceof Buffer && hash('sha256', bytes, 'buffer').equals(chunkDigest(id)))
-        this.#host.renameSync(aside, pathOf(this.#layout, id));
+      if (typeof bytes !== 'object' || !hash('sha256', bytes, 'buffer').equals(chunkDigest(id))) return undefined;
+      this.#host.renameSync(aside, pathOf(this.#layout, id));
+      return bytes;
     } catch (cause) {
       if (codeOf(cause) !== 'ENOENT') throw storeError(cause, `setting the damaged chunk ${id} aside`);
+      return undefined;
     }
   }
 }

@@ -2,7 +2,7 @@ import { encode } from '@ipld/dag-cbor';
 import { noteProgress } from '#adapters/worker/stall-timeout.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { unreadableChunk } from '#model/chunk-id.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { frame, splitFrames } from '#model/framing.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -264,6 +264,7 @@ export function createChunkExchange(deps: {
           if (found.has(id)) found.set(id, stored);
         }
       } catch (error) {
+        signal.throwIfAborted();
         lastError = error;
       }
     if (missing().length > 0) throw notFound(missing().length, from.length, lastError);
@@ -402,7 +403,9 @@ function notFound(chunks: number, machines: number, lastError: unknown): TaskOrg
   return new TaskOrgError('not_found', message, {
     retryable: true,
     cause: lastError,
-    hint: 'start a machine that held this backup, or restore an older one: task-org backup ls',
+    hint: hasCode(lastError, 'timeout', 'busy')
+      ? 'try again'
+      : 'start a machine that held this backup, or restore an older one: task-org backup ls',
   });
 }
 

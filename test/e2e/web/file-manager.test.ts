@@ -264,6 +264,26 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await press('Select none');
   });
 
+  it('shows the progress of a slow restore, after which the file is no longer listed as deleted', async () => {
+    write('slow/film', 'film');
+    await backUp();
+    fs.rmSync(join(data, 'slow/film'));
+    await backUp();
+    await open('slow', 'view=deleted');
+    await press('Put back');
+    await see('Nothing restarts.');
+    const shown = Promise.withResolvers<void>();
+    await page.route('**/restore-progress', (route) => route.fulfill({ json: { progress: 'writing 4 GiB: 40 %' } }));
+    await page.route('**/restore-files', (route) => shown.promise.then(() => route.continue()));
+    await page.locator('dialog [type=submit]').click();
+    await see('Restoring: writing 4 GiB: 40 %');
+    await checkView('restore-progress');
+    shown.resolve();
+    await see('film is back');
+    await see('No backup has anything that is missing here now.');
+    await page.unrouteAll();
+  });
+
   it('sorts, compares two versions of a text, and restores from two backups with one restart', async () => {
     const text = (word: string) => `<script>throw new Error('ran')</script>\nbuy ${word}\n`;
     const files = {

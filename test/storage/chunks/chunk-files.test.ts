@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { zstdCompressSync } from 'node:zlib';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from '#storage/chunks/chunk-files.ts';
 import { THIS_MACHINE } from '#storage/chunks/host.ts';
 import { layoutOf, shardsOf } from '#storage/chunks/layout.ts';
@@ -255,6 +255,20 @@ describe('chunk files', () => {
     files.store(randomBytes(10));
     bavail = 1e9;
     expect(() => files.store(randomBytes(10))).toThrow(expect.objectContaining({ code: 'disk_full' }));
+  });
+
+  it('are not called damaged after one failed read', () => {
+    const [files, plain] = [open(), randomBytes(100)];
+    const { id } = files.store(plain);
+    files.flush();
+    const readSync = vi.fn(THIS_MACHINE.readSync);
+    const flaky = openChunkFiles(options(), { ...THIS_MACHINE, readSync: readSync as typeof THIS_MACHINE.readSync });
+    opened.push(flaky);
+    readSync.mockImplementationOnce(() => {
+      throw Object.assign(new Error('i/o error'), { code: 'EIO' });
+    });
+    expect([flaky.load(id), onDisk()]).toEqual([plain, [id]]);
+    expect(readSync).toHaveBeenCalledTimes(2);
   });
 
   it('clear away what a crashed process left, and nothing of running ones', () => {

@@ -240,7 +240,11 @@ describe('a reader of damaged chunks', () => {
       message: expect.stringContaining('is damaged on this machine and cannot be repaired'),
     };
     await expect(contentsOn('b')).rejects.toMatchObject(failure);
-    await expect(contexts.c.trees.restore(newest().root, cluster.parts('c'), never)).rejects.toMatchObject(failure);
+    // When b asked for them, c set its damaged chunks aside, so now it only finds that they are missing.
+    await expect(contexts.c.trees.restore(newest().root, cluster.parts('c'), never)).rejects.toMatchObject({
+      code: 'not_found',
+      message: expect.stringContaining('is incomplete on this machine and cannot be repaired'),
+    });
     expect(fs.readdirSync(cluster.volume('c'))).toEqual([]);
   });
 });

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { decode, encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { openRepository, parseRecoveryKey } from '#features/data/export/client.ts';
@@ -61,6 +62,13 @@ it('tells damage to an old snapshot from damage to the newest, and removes it by
   expect(await run('prune', { remove: [old], isDamaged: true })).toMatchObject({ check: { problems: [] } });
   await expect(run('prune', { remove: manifests() })).rejects.toThrow('is the newest');
   expect(manifests()).toHaveLength(2);
+});
+
+it("fails a check that meets a later release's snapshot, instead of calling the target damaged", async () => {
+  const { store, manifests, run } = await target();
+  const [, name = ''] = manifests();
+  store.objects.set(name, Buffer.from(encode({ ...decode<object>(store.objects.get(name) as Buffer), version: 99 })));
+  await expect(run('verify')).rejects.toMatchObject({ code: 'wrong_version' });
 });
 
 it('records the new snapshot before it removes an expired one', async () => {

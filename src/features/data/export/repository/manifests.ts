@@ -68,8 +68,13 @@ export async function listManifests(objects: Objects): Promise<ManifestNames> {
   return { committed, unfinished, leftovers };
 }
 
-/** Undefined if it does not exist. */
+/** Undefined if it does not exist. It counts as broken only after a second read, because the pruner removes broken ones. */
 export async function readManifest(objects: Objects, name: string): Promise<Snapshot | BrokenSnapshot | undefined> {
+  const first = await readManifestOnce(objects, name);
+  return first !== undefined && 'error' in first ? await readManifestOnce(objects, name) : first;
+}
+
+async function readManifestOnce(objects: Objects, name: string): Promise<Snapshot | BrokenSnapshot | undefined> {
   const bytes = await objects.read(name);
   try {
     return bytes && { name, ...decodeManifest(bytes, `${objects.label}/${name}`) };

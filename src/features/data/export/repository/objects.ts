@@ -1,4 +1,5 @@
 import { hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { parseJson } from '#model/json.ts';
 import type { ByteRange, ObjectStore, StoredObject } from '#ports/object-store.ts';
 
 /** Small requests in flight. */
@@ -27,7 +28,9 @@ export function objectsOf(store: ObjectStore, signal: AbortSignal): Objects {
   const read = (name: string, range?: ByteRange) => store.read(name, signal, range).catch(ignoreNotFound);
 
   async function readHeader(): Promise<Uint8Array | undefined> {
-    const bytes = await read(HEADER);
+    let bytes = await read(HEADER);
+    // Wrong bytes may be the fault of the connection.
+    if (bytes && parseJson(new TextDecoder().decode(bytes)) === undefined) bytes = await read(HEADER);
     header ??= bytes;
     if (header === undefined || (bytes !== undefined && Buffer.compare(bytes, header) === 0)) return bytes;
     const found = bytes === undefined ? `has no ${HEADER} any more` : `now has another ${HEADER}`;

@@ -11,6 +11,8 @@ const BATCHES_AT_ONCE = 4;
 const GAP_BYTES = 512 * 1024;
 /** How often a batch lists the packs again, because a pruner may have moved its entries. */
 const REFRESHES = 3;
+/** Wrong bytes may be the fault of the connection, so they are read once more. */
+const READS = 2;
 
 export interface ReadResult {
   readonly key: Key;
@@ -18,7 +20,7 @@ export interface ReadResult {
   readonly entry: CheckedEntry | undefined;
 }
 
-/** Reads and checks entries, in the order of their keys. Marks each pack that returns wrong bytes as damaged. */
+/** Reads and checks entries, in the order of their keys. Marks each pack that returns wrong bytes twice as damaged. */
 export async function* readEntries(catalog: Catalog, keys: Iterable<Key>): AsyncGenerator<ReadResult> {
   const ahead: Promise<readonly ReadResult[]>[] = [];
   try {
@@ -66,13 +68,16 @@ async function readBatch(catalog: Catalog, keys: readonly Key[]): Promise<readon
       await catalog.refresh();
     }
     await inParallel(runsOf(places), REQUESTS_AT_ONCE, async ({ pack, offset, length, members }) => {
-      const bytes = await catalog.objects.read(pack.name, { offset, length });
-      hasVanished ||= bytes === undefined;
-      for (const { want, offset: at, length: size } of members) {
-        want.tried.add(pack);
-        want.entry = bytes && checkEntry(want.key, bytes.subarray(at - offset, at - offset + size));
-        if (bytes !== undefined && want.entry === undefined) pack.isDamaged = true;
+      for (const { want } of members) want.tried.add(pack);
+      for (let reads = 0; reads < READS; reads++) {
+        const bytes = await catalog.objects.read(pack.name, { offset, length });
+        hasVanished ||= bytes === undefined;
+        if (bytes === undefined) return;
+        for (const { want, offset: at, length: size } of members)
+          want.entry ??= checkEntry(want.key, bytes.subarray(at - offset, at - offset + size));
+        if (members.every(({ want }) => want.entry !== undefined)) return;
       }
+      pack.isDamaged = true;
     });
   }
   return wanted;

@@ -18,7 +18,9 @@ export async function verify(objects: Objects, { sampleBytes, key, onRead }: Ver
   // A restore needs no header, so a check does not either.
   const header = await readHeader(objects).catch(ignoreDamaged);
   if (key && header && !includesKey(key, header.keyId)) throw otherKey(objects);
-  const { sound, broken } = opened(await readSnapshots(objects), key);
+  const first = opened(await readSnapshots(objects), key);
+  // Only opening a manifest shows wrong bytes in its sealed part, and those may be the fault of the connection.
+  const { sound, broken } = key && first.broken.length > 0 ? opened(await readSnapshots(objects), key) : first;
   const catalog = await loadCatalog(objects);
   const refs = new Map(sound.flatMap(({ about }) => listsOf(about)).map((ref) => [nameOf(ref), ref]));
   const listOf = await readLists(catalog, [...refs.values()]);

@@ -145,7 +145,7 @@ async function prune(work: Work, completeAt: number | undefined): Promise<Findin
     hint:
       stopped.reason === 'cannot_delete'
         ? 'give credentials that may delete, or update the target with --append-only'
-        : 'remove the damaged snapshot: task-org offsite forget',
+        : 'if the snapshot is damaged, remove it: task-org offsite forget',
   });
 }
 
@@ -160,6 +160,9 @@ async function check(
     key: parseRecoveryKey(job.recoveryKey),
     onRead: (bytes) => agent.advance({ bytes }),
   });
+  // This release cannot judge a snapshot of a later one.
+  const later = broken.find(({ error }) => error.code === 'wrong_version');
+  if (later !== undefined) throw later.error;
   const incomplete = sound.filter(({ name }) => lacking.has(name)).map((one) => `snapshot ${idOf(one)} is damaged`);
   const objects = damage.map(describeDamage).map(({ path, message }) => `${path}: ${message}`);
   const newest = sound.find(({ about }) => about.at === newestAt);

@@ -285,6 +285,27 @@ describe('damage', () => {
     expect([(await restoreAll(store)).length, packsWith('a').length, namesIn('condemned/')]).toEqual([2, 1, []]);
   });
 
+  it.each([
+    ['a pack', 'packs/', 0],
+    ['the header', 'export.json', 0],
+    ['the start of a manifest', 'manifests/', 0],
+    ['the sealed part of a manifest', 'manifests/', 0.6],
+  ])('is not reported if %s is intact when it is read again', async (_, prefix, from) => {
+    let wrongReads = 0;
+    const flaky = open({
+      ...store,
+      read: async (name, ...rest) => {
+        const bytes = await store.read(name, ...rest);
+        if (bytes === undefined || !name.startsWith(prefix) || wrongReads++ > 0) return bytes;
+        const at = Math.floor(bytes.length * from);
+        return Buffer.from(bytes).fill(0xff, at, at + 4);
+      },
+    });
+    await flaky.header();
+    expect(await flaky.verify({ ...EVERYTHING, key: KEY })).toMatchObject({ broken: [], damage: [] });
+    expect([wrongReads > 1, namesIn('condemned/')]).toEqual([true, []]);
+  });
+
   it('to a chunk list is repaired by the next upload, without a verification', async () => {
     bytesOf(namesIn('packs/').at(-1) as string).fill(0, 0, 4);
     await expect(restoreAll(store)).rejects.toThrow(/a chunk list/);

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { mayBeDamaged } from '#model/backup-checks.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TrialView } from '#services/api/schemas-data.ts';
 import { clientAction, examples } from '#terminal/command.ts';
@@ -16,14 +17,16 @@ export function verifyCommand(backup: Command): void {
     if (task !== undefined && kept.length === 0)
       throw new TaskOrgError('not_found', `${task} has no backup yet`, { hint: `task-org backup now ${task}` });
     let failed = 0;
+    let isVolumeSuspect = false;
     for (const { id } of kept) {
       const trial = await client.json<TrialView>('POST', `/v1/volumes/${encodeURIComponent(id)}/verify`);
       for (const line of describeTrial(trial)) print(line);
       if (!trial.ok) failed++;
+      isVolumeSuspect ||= trial.live !== undefined && mayBeDamaged(trial.live);
     }
     if (failed > 0)
       throw new TaskOrgError('refused', `${failed} of ${kept.length} failed verification`, {
-        hint: 'task-org backup ls shows older and held backups; get a damaged file from the held one with task-org volume cp --backup ID, because new backups copy the damage',
+        hint: `task-org backup ls shows older and held backups${isVolumeSuspect ? '; get a damaged file from the held one with task-org volume cp --backup ID, because new backups copy the damage' : ''}`,
       });
   });
 }
