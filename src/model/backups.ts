@@ -2,6 +2,7 @@ import type { Static } from 'typebox';
 import type { Hold, LiveCheck } from './backup-checks.ts';
 import { compareGeneration } from './generation.ts';
 import type { LogIndex, TaskId, WallMs } from './ids.ts';
+import type { InstantMark } from './instants.ts';
 import type {
   BackupSchema,
   ChunkIdSchema,
@@ -76,6 +77,8 @@ export interface BackupRecord extends TakenBackup {
   readonly chosen?: true;
   /** A manual backup: kept until it is removed. */
   readonly pinned?: true;
+  /** The common instants of its stack that it belongs to, oldest first. Since version 14. */
+  readonly instants?: readonly InstantMark[];
 }
 
 /** Diverged data: written by a replica that another outranked, or left unsaved on a machine that returned too late. */

@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { InstantMark } from './instants.ts';
 import { RetentionTiers } from './retention.ts';
 import { StreamedSchema, WatchSchema } from './rewrites.ts';
 import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
@@ -327,7 +328,12 @@ const ClusterEvent = Type.Object({
 });
 export type ClusterEvent = TypeOf<typeof ClusterEvent>;
 
-const Backup = Type.Object({ ...BackupSchema.properties, chosen, held: Type.Optional(HoldSchema) });
+const Backup = Type.Object({
+  ...BackupSchema.properties,
+  chosen,
+  held: Type.Optional(HoldSchema),
+  instants: Type.Optional(Type.Array(InstantMark)),
+});
 const Branch = Type.Object({ ...Backup.properties, index: IndexSchema, reason: Type.String() });
 
 export const RECORD_SCHEMAS = {

@@ -1,6 +1,7 @@
 import type { CheckPart } from '#model/background-checks.ts';
 import type { LiveFindings } from '#model/backup-checks.ts';
 import type { ChunkId, DataLoss, DataPart, DataSize } from '#model/backups.ts';
+import type { Meeting } from '#model/instants.ts';
 import type { StoredBytes } from './chunk-store.ts';
 
 /**
@@ -290,6 +291,8 @@ export interface CaptureRequest {
   readonly stepMs?: number | undefined;
   /** Undefined for data that nothing writes. After `maxMs` the replica is resumed by force and the capture fails with `busy`. */
   readonly freeze?: { pause(): Promise<void>; resume(): Promise<void>; readonly maxMs: number };
+  /** Makes the pause coincide with those of other captures, from the step `prepared` on. Needs `freeze`. */
+  readonly meeting?: Meeting | undefined;
 }
 
 /** Called for one batch at a time. The callee owns the buffers. */
@@ -311,6 +314,8 @@ export interface Capture {
    * as `previous` reads the rest. `sizeBytes` is the size of all the data, including this.
    */
   readonly unreadBytes?: number;
+  /** It shows the data at the moment at which all members of its `meeting` were paused. */
+  readonly isCommon?: boolean;
   /** Only the tracked changes were examined. */
   readonly isTracked?: boolean;
   /** Set after a full scan of many files: its duration, without the reading of content. */

@@ -24,12 +24,21 @@ export interface LastBackup {
   readonly standbys?: ReadonlyMap<NodeId, number | null>;
 }
 
+export interface TakenInstant {
+  /** The data sets that were backed up. With `at`, these are all of the stack's. */
+  readonly roots: ReadonlyMap<DataSetId, ChunkId>;
+  /** The moment that all of these backups show. Absent if they may show different ones. */
+  readonly at?: number;
+}
+
 /** What task listings and moves need from any machine's backup service. A data set (`set`) is one slot's data. */
 export interface TaskBackups {
   /** Asks the machines for the backup status of their running and stopped replicas. Machines that time out are omitted. */
   looks(): Promise<ReadonlyMap<DataSetId, LastBackup>>;
   /** Resolves with the newest backup once it contains all writes so far. Throws not_found if no replica is running. */
   backUpNow(set: DataSetId, on: NodeId, signal: AbortSignal, memory?: boolean): Promise<ChunkId>;
+  /** Backs up a stack's data sets at one instant, if it can. The caller backs up those that the result lacks. */
+  takeInstant(stack: string, isManual: boolean): Promise<TakenInstant>;
   /** Asks that the replica's memory be saved when it is stopped, which must follow shortly. */
   keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   /** Returns once the newest backup has all that a stopped slot wrote on that machine. Needs records version 9. */

@@ -220,9 +220,13 @@ function addNewest(
     const everyMs = ownerOf(change.state, known.id)?.task.spec.backup?.everyMs ?? 0;
     others = holdIfRewritten(change, others, { former, next: backup, everyMs });
   }
-  const { pinned, held } = find(known, backup.root) ?? {};
+  const { pinned, held, instants } = find(known, backup.root) ?? {};
   // A `shrunk` or `rewritten` hold is dropped: the data has returned to the held state.
-  const kept = { ...(pinned && { pinned }), ...(held?.cause === 'mismatch' && { held }) };
+  const kept = {
+    ...(pinned && { pinned }),
+    ...(instants && { instants }),
+    ...(held?.cause === 'mismatch' && { held }),
+  };
   const all = { ...others, backups: [...others.backups, { ...backup, ...kept }] };
   putDataSet(change, keep === undefined ? all : withRetention(all, keep, backupsBeingRestored(change.state)));
   return OK;

@@ -1,9 +1,9 @@
-import { type BackupRecord, backupOf } from '#model/backups.ts';
+import { type BackupRecord, backupOf, type DataSetId } from '#model/backups.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { LIMITS } from '#model/limits.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { REWRITES_VERSION } from '#model/rewrites.ts';
-import { thinnable, thinnedTimes } from './backup-retention.ts';
+import { thinnable, thinnedTimes, withInstants } from './backup-retention.ts';
 import { ownerOf } from './apply-data.ts';
 import { addEvent, putDataSet } from './change.ts';
 import type { Change, CommandOf } from './types.ts';
@@ -34,8 +34,19 @@ export function backupThin(change: Change, { set, roots, by }: CommandOf<'backup
   const tiers = clusterSupports(change.state, REWRITES_VERSION) ? policy?.tiers : undefined;
   const backups = known.backups.filter((b) => !removed.includes(b));
   putDataSet(change, { ...known, backups, ...(tiers && { thinned: { tiers, times } }) });
+  dropInstants(change, set, removed);
   const cause = `${peerName(change.state, by)} is short of space for backups (data.quota, data.keepFree)`;
   const count = `${removed.length} of ${known.backups.length}`;
   addEvent(change, 'backup.thinned', set, `${set}: ${count} backups removed: ${cause}`);
   return OK;
+}
+
+/** The instants of these backups are incomplete now, so the other data sets of the stack need not keep theirs. */
+function dropInstants(change: Change, thinned: DataSetId, removed: readonly BackupRecord[]): void {
+  const lost = new Set(removed.flatMap(({ instants = [] }) => instants.map(({ index }) => index)));
+  if (lost.size === 0) return;
+  for (const set of [...change.state.dataSets.values()].filter(({ id }) => id !== thinned)) {
+    const backups = set.backups.map((backup) => withInstants(backup, ({ index }) => !lost.has(index)));
+    if (backups.some((backup, i) => backup !== set.backups[i])) putDataSet(change, { ...set, backups });
+  }
 }

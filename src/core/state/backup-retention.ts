@@ -1,5 +1,7 @@
 import type { BackupRecord, ChunkId, DataSetRecord } from '#model/backups.ts';
 import type { WallMs } from '#model/ids.ts';
+import { type InstantMark, NEAR_INSTANT_MS } from '#model/instants.ts';
+import { LIMITS } from '#model/limits.ts';
 import { TIER_NAMES, type TierName } from '#model/retention.ts';
 import type { BackupPolicy } from '#model/task-spec.ts';
 import { sparedBackups } from './backup-rewrites.ts';
@@ -26,10 +28,46 @@ export function retained(
   needed: readonly ChunkId[] = [],
 ): BackupRecord[] {
   const automatic = backups.filter((backup) => !backup.pinned);
-  const kept = new Set(automatic.slice(-keep));
+  const instants = keptInstants(marksOf(backups), tiers);
+  const common = backups.filter((backup) => backup.instants?.some((mark) => instants.has(mark)));
+  const kept = new Set([...automatic.slice(-keep), ...common]);
   if (tiers !== undefined)
-    for (const name of TIER_NAMES) for (const backup of tier(automatic, periodOf(name), tiers[name])) kept.add(backup);
+    for (const name of TIER_NAMES) {
+      const periodAt = periodOf(name);
+      for (const last of tier(automatic, periodAt, tiers[name])) {
+        // The backup of a common instant from shortly before takes its place.
+        const takesPlace = ({ at, pinned }: BackupRecord): boolean =>
+          !pinned && at < last.at && last.at - at <= NEAR_INSTANT_MS && periodAt(at) === periodAt(last.at);
+        if (!common.some(takesPlace)) kept.add(last);
+      }
+    }
   return backups.filter((backup) => backup.pinned || backup.held || kept.has(backup) || needed.includes(backup.root));
+}
+
+const marksOf = (backups: readonly BackupRecord[]): InstantMark[] =>
+  backups.flatMap(({ instants = [] }) => instants).sort((a, b) => a.index - b.index);
+
+/** The last instant, and those of the tiers. The members of a stack have the same marks, so with equal tiers they keep the same. */
+const keptInstants = (marks: readonly InstantMark[], tiers: Retention['tiers']): Set<InstantMark> =>
+  new Set([
+    ...marks.slice(-1),
+    ...TIER_NAMES.flatMap((name) => (tiers ? tier(marks, periodOf(name), tiers[name]) : [])),
+  ]);
+
+export function withInstants(backup: BackupRecord, isKept: (mark: InstantMark) => boolean): BackupRecord {
+  if (backup.instants?.every(isKept) ?? true) return backup;
+  const { instants: all = [], ...rest } = backup;
+  const instants = all.filter(isKept);
+  return { ...rest, ...(instants.length > 0 && { instants }) };
+}
+
+/** Bounds the marks, of which the backup of idle data would otherwise collect one for every instant. */
+export function withoutExpiredInstants(set: DataSetRecord, { keep, tiers }: Retention): DataSetRecord {
+  const { backups } = set;
+  const marks = marksOf(backups);
+  const manual = marksOf(backups.filter(({ pinned }) => pinned)).filter(({ isManual }) => isManual);
+  const kept = new Set([...keptInstants(marks, tiers), ...marks.slice(-keep), ...manual.slice(-LIMITS.backupsPerSet)]);
+  return { ...set, backups: backups.map((backup) => withInstants(backup, (mark) => kept.has(mark))) };
 }
 
 /**
@@ -87,6 +125,13 @@ export function thinnable(set: DataSetRecord, policy: Retention | undefined, now
     .filter((backup) => !backup.held && !spared.some(({ root }) => root === backup.root));
 }
 
-/** Every second candidate, so that the history gets coarser before it gets shorter. The oldest is removed last. */
+/**
+ * Every second candidate, so that the history gets coarser before it gets shorter. The oldest is removed last. The backup of a common
+ * instant stays in place of a neighbour that belongs to none, so the members of a stack lose the same instants.
+ */
 export const everySecond = (candidates: readonly BackupRecord[]): BackupRecord[] =>
-  candidates.filter((_, i) => i % 2 === 1 || candidates.length === 1);
+  candidates.flatMap((backup, i) => {
+    if (i % 2 === 0) return candidates.length === 1 ? backup : [];
+    const next = candidates[i + 1];
+    return backup.instants && next !== undefined && !next.instants ? next : backup;
+  });

@@ -1,6 +1,7 @@
 import type { ChunkId, DataPart } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { bytesOfName, printable } from '#model/file-names.ts';
+import type { MeetingAnswer } from '#model/instants.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type { Capture, CaptureRequest } from '#ports/data-trees.ts';
 import type { ChangeTracker } from './change-tracker.ts';
@@ -64,6 +65,8 @@ export interface CaptureJob {
   readonly cachePath: string;
   readonly stagingDir: string;
   readonly canPause: boolean;
+  /** It is a member of a common instant, and may share its thread with other members. */
+  readonly isCommon?: boolean;
   /** The disk may refuse writes, so no cache is saved and a failed flush does not stop the reading. Needs data without a writer. */
   readonly isStreamed?: true;
   /** Limit on the disk usage of a container's writable layer. */
@@ -78,6 +81,8 @@ export interface CaptureContext {
   readonly guard: () => void;
   readonly clock: () => number;
   readonly tracker: ChangeTracker | undefined;
+  /** The main thread's answer to the last stage. */
+  readonly answer: () => MeetingAnswer;
 }
 
 export interface CaptureStart {
@@ -116,6 +121,10 @@ export class CaptureRun {
   readonly #paths: ReadonlySet<string> | undefined;
   readonly #unchanged: ReadonlyMap<string, TreeNode['content']>;
   #files = 0;
+  /** The number of entries that the scans have found changed, or could not prove unchanged. */
+  changes = 0;
+  /** The time spent waiting for other members, which does not count as scanning. */
+  waitedMs = 0;
   #allReadMs = 0;
   #readMs = 0;
   /** When the reading ends for a checkpoint. It is set once the first file is about to be read. */
@@ -161,7 +170,8 @@ export class CaptureRun {
       this.#readMs = 0;
       const { changed, unsure, seen, files } = this.#scan(read, false);
       this.#files = files;
-      if (this.#unread.length > 0) return true;
+      this.changes += changed + unsure;
+      if (this.isCheckpoint) return true;
       // What changes from now on must be caught up with, so further checkpoints might never end.
       this.#stepEndsAt = Number.POSITIVE_INFINITY;
       // Without a writer, an entry with a very recent time cannot have been written again within the same tick.
@@ -180,6 +190,10 @@ export class CaptureRun {
       retryable: true,
       hint: 'find out which process outside the task writes there',
     });
+  }
+
+  get isCheckpoint(): boolean {
+    return this.#unread.length > 0;
   }
 
   /** `pauses` counts this one too. */
@@ -312,7 +326,7 @@ export class CaptureRun {
     const contents = this.#contents;
     this.#paused.store();
     contents.settle();
-    const unread = this.#unread.length > 0 ? omitUnread(this.#parts, this.#unread) : undefined;
+    const unread = this.isCheckpoint ? omitUnread(this.#parts, this.#unread) : undefined;
     // Events say nothing about the files that a checkpoint has not read, so the next capture must scan everything.
     const tracker = unread ? undefined : this.#ctx.tracker;
     if (tracked === undefined) tracker?.afterFullScan(job, this.#parts, this.#guard);
@@ -336,7 +350,8 @@ export class CaptureRun {
       removeSegments(job.cachePath);
     }
     const { begunAt } = this.#start;
-    const scanMs = begunAt === undefined ? undefined : Math.max(0, this.#ctx.clock() - begunAt - this.#allReadMs);
+    const scanMs =
+      begunAt === undefined ? undefined : Math.max(0, this.#ctx.clock() - begunAt - this.#allReadMs - this.waitedMs);
     tracker?.end(written.root, scanMs);
     const { newBytes, newChunks } = contents;
     return {

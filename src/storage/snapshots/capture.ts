@@ -1,9 +1,11 @@
 import { collectIfGrown } from '#adapters/worker/release-memory.ts';
 import type { ChunkId } from '#model/backups.ts';
+import type { MeetingAnswer } from '#model/instants.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
-import type { Capture } from '#ports/data-trees.ts';
 import { type CaptureContext, type CaptureJob, CaptureRun, type CaptureStart } from './capture-run.ts';
+import type { Stage } from './capture-stages.ts';
 import type { ChangeTracker } from './change-tracker.ts';
+import { captureTogether } from './common-capture.ts';
 import { Contents, type ContentChunker } from './contents.ts';
 import { mountIdentity } from './mount-identity.ts';
 import { withHighPriority } from './priority.ts';
@@ -25,12 +27,6 @@ import { NeedsFullScan } from './tree.ts';
 /** Once per capture, a pause is abandoned after this time and retried, because the cause is usually a brief load spike. */
 export const SHORT_PAUSE_MS = 350;
 
-/** What the capture asks the main thread to do before its next step. */
-export type Stage =
-  | { readonly ask: 'pause' }
-  | { readonly ask: 'resume' }
-  | { readonly ask: 'nothing'; readonly captured: Omit<Capture, 'pauseMs'> };
-
 /**
  * The caller pauses or resumes the replica as each stage asks, before it requests the next stage. `guard` is called between small
  * steps and throws to cancel the capture, as it does after a pause was ended by force.
@@ -42,10 +38,11 @@ export function* captureTrees(
   guard: () => void,
   clock: () => number = () => performance.now(),
   tracker?: ChangeTracker,
+  answer: () => MeetingAnswer = () => 'alone',
 ): Generator<Stage, void, undefined> {
   const mounts: Mounts = new Map(job.parts.map(({ name, path }) => [name, mountIdentity(path)]));
   const { cachePath, previous } = job;
-  const ctx = { job, mounts, chunks, chunker, clock, tracker, guard: tracker?.draining(guard) ?? guard };
+  const ctx = { job, mounts, chunks, chunker, clock, tracker, answer, guard: tracker?.draining(guard) ?? guard };
   // The chunks of `previous` are kept while it is the set's last snapshot, so a tracked capture does not look for them.
   const tracked =
     tracker?.begin(job, mounts, ctx.guard) && previous !== null
@@ -82,20 +79,37 @@ function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage
   const deadline = new Deadline(guard, ctx.clock);
   const contents = new Contents(chunks, chunker, start.cache.tagKey, deadline.guard);
   const run = new CaptureRun({ ...ctx, guard: deadline.guard }, start, contents);
-  try {
-    let limitMs = SHORT_PAUSE_MS;
-    for (let pauses = 1; !run.readRunning(); ) {
-      yield { ask: 'pause' };
-      const isRead = deadline.within(limitMs, () => withHighPriority(() => run.readPaused(pauses)));
-      yield { ask: 'resume' };
-      // Throws if the pause was ended by force, because the last data was then read from a running replica.
-      guard();
-      if (!isRead) limitMs = Number.POSITIVE_INFINITY;
-      else if (run.wasUnchanged()) break;
-      else pauses++;
+  let [pauses, limitMs] = [1, SHORT_PAUSE_MS];
+
+  /** True if the pause has captured everything. */
+  function* pauseOnce(): Generator<Stage, boolean, undefined> {
+    yield { ask: 'pause' };
+    const isRead = deadline.within(limitMs, () => withHighPriority(() => run.readPaused(pauses)));
+    yield { ask: 'resume' };
+    // Throws if the pause was ended by force, because the last data was then read from a running replica.
+    guard();
+    if (!isRead) limitMs = Number.POSITIVE_INFINITY;
+    else if (run.wasUnchanged()) return true;
+    else pauses++;
+    return false;
+  }
+
+  /** True if no pause is needed. */
+  function readRunning(): boolean {
+    const isDone = run.readRunning();
+    // The failure of another capture on this thread would drop the chunks that are not durable yet.
+    if (ctx.job.isCommon) {
+      chunks.settle();
+      chunks.flush();
     }
+    return isDone;
+  }
+
+  try {
+    const outcome = ctx.job.isCommon ? yield* captureTogether(ctx, { run, readRunning, pauseOnce }) : 'unfinished';
+    for (let isDone = outcome !== 'unfinished'; !isDone; ) isDone = readRunning() || (yield* pauseOnce());
     collectIfGrown();
-    yield { ask: 'nothing', captured: run.finish() };
+    yield { ask: 'nothing', captured: { ...run.finish(), ...(outcome === 'common' && { isCommon: true }) } };
   } finally {
     chunks.abandon();
     run.close();

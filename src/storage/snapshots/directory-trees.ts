@@ -1,7 +1,8 @@
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { noteProgress } from '#adapters/worker/stall-timeout.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { SharedTurns } from '#driver/shared-turns.ts';
+import { toTaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import {
   type Capture,
@@ -13,10 +14,10 @@ import {
 } from '#ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
+import { followStages, ThreadLock } from './capture-stages.ts';
 import { endDownload, type DownloadFlag, type Flag, hasAdvanced, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { IntegrityJob } from './integrity.ts';
 import { type RestoreJob, restoreCost } from './restore.ts';
-import { Pause } from './pause.ts';
 import { type ChunkOutlet, withOutlet } from './posted-chunks.ts';
 import { type ChunkInlet, withInlet } from './remote-content.ts';
 import { Pool, SharedThread, type Thread, Threads } from './threads.ts';
@@ -49,6 +50,10 @@ const MIXED = { files: 2048, bytes: 128 * 1024 * 1024 } as const;
 export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: DirectoryTreesOptions): DataTrees {
   const workers = new Threads(chunks);
   const captures = new Pool(workers, limits.captures);
+  /** The members of a common instant wait for each other, and their change trackers are on one thread, so they share it. */
+  const commonCaptures = new SharedTurns<{ readonly thread: Thread; readonly lock: ThreadLock }>((signal, work) =>
+    captures.run(signal, (thread) => work({ thread, lock: new ThreadLock() })),
+  );
   /** For captures that wait for an upload. Further ones queue. */
   const uploads = new Pool(workers, 2);
   const restores = new Pool(workers, restorers);
@@ -91,30 +96,19 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       cachePath: cachePathOf(request.set),
       stagingDir: dir,
       canPause: request.freeze !== undefined,
+      isCommon: request.meeting !== undefined,
       layerBytes: limits.layerBytes ?? LIMITS.layerBytes,
     };
-    return (request.background ? uploads : captures).run(signal, (thread) =>
-      flagged(signal, async (flag) => {
-        let pause: Pause | undefined;
-        let pauseMs = 0;
-        try {
-          for await (const stage of thread.stream('capture', { job, flag, outlet }, signal, outlet && [outlet.port])) {
-            if (stage.ask === 'nothing') return { ...stage.captured, pauseMs };
-            if (stage.ask === 'pause' && request.freeze !== undefined) {
-              pause = new Pause(request.freeze);
-              await pause.begin(() => raise(flag, 'pauseOver'));
-            } else {
-              await pause?.end();
-              pauseMs = Math.max(pauseMs, pause?.lastedMs ?? 0);
-            }
-          }
-          throw new TaskOrgError('internal', 'a capture ended without a snapshot', { retryable: true });
-        } finally {
+    const runOn = (thread: Thread, lock?: ThreadLock): Promise<Capture> =>
+      flagged(signal, (flag) => {
+        const stages = thread.stream('capture', { job, flag, outlet }, signal, outlet && [outlet.port]);
+        return followStages(stages, request, flag, lock).finally(() => {
           if (job.tracking === 'use' || job.tracking === 'keep') captures.keepFor(TRACKED_IDLE_MS);
-          await pause?.end();
-        }
-      }),
-    );
+        });
+      });
+    return request.meeting === undefined
+      ? (request.background ? uploads : captures).run(signal, runOn)
+      : commonCaptures.run(request.meeting.id, signal, ({ thread, lock }) => runOn(thread, lock));
   };
 
   const restore: DataTrees['restore'] = async (root, parts, signal, options = {}) => {

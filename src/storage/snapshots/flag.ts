@@ -1,4 +1,5 @@
 import { TaskOrgError } from '#model/errors.ts';
+import { MEETING_ANSWERS, type MeetingAnswer } from '#model/instants.ts';
 
 /** Tells a worker whether chunks are still being downloaded. */
 export type DownloadFlag = Int32Array<SharedArrayBuffer>;
@@ -12,10 +13,16 @@ export function endDownload(downloadFlag: DownloadFlag): void {
 export const awaitDownload = (downloadFlag: DownloadFlag, ms: number): boolean =>
   Atomics.wait(downloadFlag, 0, DOWNLOAD.yes, ms) === 'timed-out';
 
-/** Tells a worker in the middle of synchronous work to stop. In its second element, the worker shows that it makes progress. */
+/**
+ * Tells a worker in the middle of synchronous work to stop. In its second element, the worker shows that it makes progress. The third
+ * has the answer to a capture's last `meet` stage.
+ */
 export type Flag = Int32Array<SharedArrayBuffer>;
 const FLAG = { running: 0, aborted: 1, pauseOver: 2 } as const;
-export const newFlag = (): Flag => new Int32Array(new SharedArrayBuffer(8));
+export const newFlag = (): Flag => new Int32Array(new SharedArrayBuffer(12));
+export const setAnswer = (flag: Flag, answer: MeetingAnswer): void =>
+  void Atomics.store(flag, 2, MEETING_ANSWERS.indexOf(answer));
+export const answerIn = (flag: Flag): MeetingAnswer => MEETING_ANSWERS[Atomics.load(flag, 2)] ?? 'alone';
 /** Whether a guard has been called since the last time that this was asked. */
 export const hasAdvanced = (flag: Flag): boolean => Atomics.exchange(flag, 1, 0) === 1;
 export function raise(flag: Flag, why: 'aborted' | 'pauseOver'): void {

@@ -1,9 +1,13 @@
 import { retry } from '#driver/retry.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { MeetingAnswer } from '#model/instants.ts';
+import { unlessAborted } from '#model/unless-aborted.ts';
 import type { CaptureRequest } from '#ports/data-trees.ts';
 
 /** Resuming is retried, because a replica that stays paused is worse than a lost backup. */
 const RESUME_TRIES = 3;
+/** The wait for other members ends after this share of the longest pause, so that the capture still succeeds on its own. */
+const OVERLAP_SHARE = 0.75;
 
 /** One pause of a capture. The main thread times it, so it ends even if the worker does not respond. */
 export class Pause {
@@ -31,9 +35,16 @@ export class Pause {
     await this.#paused;
   }
 
-  /** Resumes the replica unless that has been done already. */
-  async end(): Promise<void> {
+  /**
+   * Resumes the replica unless that has been done already. It first waits for `overlap`, the news that the other members of a common
+   * instant are paused too. False if that news did not come during the pause.
+   */
+  async end(overlap?: Promise<MeetingAnswer>): Promise<boolean> {
+    const leftMs = Math.max(0, this.#began + OVERLAP_SHARE * this.#freeze.maxMs - performance.now());
+    const answer = overlap && (await unlessAborted(overlap, AbortSignal.timeout(Math.ceil(leftMs))).catch(() => {}));
+    const isShared = answer === 'proceed' && this.#resumed === undefined;
     if (this.#paused !== undefined) await this.#resume();
+    return isShared;
   }
 
   #resume(): Promise<void> {

@@ -17,11 +17,12 @@ import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts
 import { type Chunker, chunkerFor } from '../chunks/chunker.ts';
 import { Moved, serve } from '#adapters/worker/serve.ts';
 import type { CaptureJob } from './capture-run.ts';
-import { captureTrees, type Stage } from './capture.ts';
+import type { Stage } from './capture-stages.ts';
+import { captureTrees } from './capture.ts';
 import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { measureLoss } from './data-loss.ts';
-import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
+import { answerIn, type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
@@ -73,7 +74,7 @@ export class TreeWorkerMethods {
     const tracker = this.#trackers.for(job.cachePath, job.tracking);
     const guard = guardOf(flag);
     const chunks = outlet ? postedChunks(outlet, this.#dataKeys, guard, this.#chunks) : this.#chunks;
-    return captureTrees(job, chunks, this.#chunker(), guard, undefined, tracker);
+    return captureTrees(job, chunks, this.#chunker(), guard, undefined, tracker, () => answerIn(flag));
   }
 
   /** Returns as soon as the thread has started. */

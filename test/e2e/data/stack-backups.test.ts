@@ -54,7 +54,7 @@ test.concurrent('a stack goes back to its manual backup as a whole, and the rest
   expect(await readBoth()).toEqual(['app new worker', 'db new']);
 });
 
-test.concurrent('backups of services that keep writing are not called one instant, until they are stopped', async () => {
+test.concurrent('services that keep writing are backed up at one instant, and so are stopped ones', async () => {
   const command = ['sh', '-c', 'while :; do echo x >>data/log; done'];
   const tasks = ['a', 'b'].map((service) => ({
     name: `busy-${service}`,
@@ -69,7 +69,7 @@ test.concurrent('backups of services that keep writing are not called one instan
     const output = await cli('backup', 'now', '--stack', 'busy');
     return output.includes('back to them') && output;
   });
-  expect(saved).toContain('busy-a.0, busy-b.0 were being written');
+  expect(saved).toMatch(/busy-a\.0 .*busy-b\.0 .*at one instant/s);
   await client.json('POST', '/v1/stacks/busy/stop', {});
   expect(await cli('backup', 'now', '--stack', 'busy')).toMatch(/busy-a\.0 .*busy-b\.0 .*at one instant/s);
   await client.json('DELETE', '/v1/stacks/busy');

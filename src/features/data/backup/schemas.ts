@@ -12,6 +12,16 @@ const warnings = Type.Array(Type.String(), { description: 'such as data that no 
 
 export const StackHistory = Type.Object({
   items: Type.Array(Type.Object({ id: Type.String({ description: 'TASK.SLOT' }), kept: Type.Array(BackupView) })),
+  instants: Type.Optional(
+    Type.Array(
+      Type.Object({
+        at: Type.Number({ description: 'epoch ms' }),
+        backups: Type.Array(Type.String(), { description: 'one id for each of `items`, in their order' }),
+        isManual: Type.Boolean(),
+      }),
+      { description: 'the moments of which every data set has a backup, oldest first' },
+    ),
+  ),
   running: Type.Array(Type.String(), { description: 'tasks that a restore stops and starts again' }),
   warnings,
 });
@@ -20,7 +30,7 @@ export type StackHistory = Static<typeof StackHistory>;
 export const StackBackup = Type.Object({
   items: Type.Array(BackupView),
   changing: Type.Array(Type.String(), {
-    description: 'data sets that were written meanwhile; with at most one, all backups show the same instant',
+    description: 'data sets that may have been written meanwhile; with at most one, all backups show the same instant',
   }),
   windowMs: Type.Number({ description: 'all snapshots were taken within this time' }),
   warnings,

@@ -6,12 +6,14 @@ import type { ReadingBudget } from '#core/backup/reading-budget.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import type { ChunkId, DataSetId } from '#model/backups.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
+import type { TaskBackups } from '#ports/task-backups.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
 import { backupRoutes } from './routes/index.ts';
 import { BackgroundGate } from './service/background-gate.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
 import { groupWriters } from './service/group-writers.ts';
+import { createStackInstants, type StackInstants } from './service/instants/stack-instants.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
 import { createLiveSnapshots, type TakeLiveSnapshot } from './service/live-snapshots.ts';
 import { createRestoreReporter } from './service/restore-reporter.ts';
@@ -58,7 +60,7 @@ export interface BackupService extends FeatureService {
   readonly budget: ReadingBudget;
   readonly space: AgentBlobs['space'];
   readonly drills: AgentDrills;
-  readonly remote: RemoteData;
+  readonly remote: RemoteData & TaskBackups;
   /** Counts the comparisons of local data with its backup, for the metrics. */
   readonly dataChecks: ReuseChecks['counts'];
   /** Restores a replica's data before its start, and backs it up after its stop. */
@@ -125,12 +127,16 @@ export async function createBackupService(
   const closing = new AbortController();
   const coverage = createBackupCoverage(ctx, transport);
   const reporter = createRestoreReporter(ctx, coverage, closing.signal);
-  const scheduler = createBackupScheduler(ctx, reporter);
+  let instants: StackInstants | undefined;
+  const scheduler = createBackupScheduler(ctx, reporter, (set) => instants?.lead(set));
   blobs.register(backupBlobUser(ctx, scheduler.backingUpSince));
   const maintenance = startMaintenance(ctx);
   const liveChecks = startLiveChecks(ctx, scheduler);
   const drills = openDrills(deps, ctx, drillDeps);
-  const remote = createRemoteData({ ctx, dataDir, scheduler, drills, coverage, transport });
+  const remote: BackupService['remote'] = {
+    ...createRemoteData({ ctx, dataDir, scheduler, drills, coverage, transport }),
+    takeInstant: async (stack, isManual) => (await instants?.take(stack, isManual)) ?? { roots: new Map() },
+  };
   deps.notices.subscribe(({ type }) => {
     if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });
@@ -157,9 +163,12 @@ export async function createBackupService(
     standbys: () => standbyFacts(ctx),
     routes: (app, api) => backupRoutes(app, { ...api, ...stacks, blobs, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
-      remote.onRequest(method, payload, signal) ?? coverage.onRequest(method, payload, from),
+      remote.onRequest(method, payload, signal) ??
+      coverage.onRequest(method, payload, from) ??
+      instants?.onRequest(method, payload, from),
     start: (api) => {
       started.resolve(api);
+      instants = createStackInstants(api, transport, scheduler);
       return resumeAbandoned(api, closing.signal);
     },
     stop: async () => {

@@ -7,7 +7,8 @@ import { directoryError, directoryStore } from './repository/directory-store.ts'
 import { clusterOf } from './repository/manifests.ts';
 import { openRepository } from './repository/repository.ts';
 import type { ExportView } from './view.ts';
-import { type Exported, type ExportOptions, exportPath, writeExport } from './write-export.ts';
+import { exportPath } from './back-up-first.ts';
+import { type Exported, type ExportOptions, writeExport } from './write-export.ts';
 
 export interface DirectoryOptions extends ExportOptions {
   readonly dir: string;

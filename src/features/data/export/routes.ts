@@ -23,7 +23,7 @@ import { guardRoutes } from './guard-routes.ts';
 import { FRAMES_TYPE } from './import-frames.ts';
 import { type ExportApiContext, importRoutes } from './import-routes.ts';
 import { METHOD_LIVE } from './live-stream.ts';
-import { ExportedRecord, ExportView, type Needs, viewExport } from './view.ts';
+import { ExportedRecord, ExportView, type Needs, StackBackups, viewExport, viewInstant } from './view.ts';
 
 export interface ViewDeps {
   readonly transport: Pick<Transport, 'request' | 'hostOf'>;
@@ -72,6 +72,18 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
       const [warning] = await saveLastWrites(ctx, set, { outcome: 'they are only on that machine' });
       if (warning !== undefined) throw new TaskOrgError('refused', warning);
       return {};
+    },
+  );
+
+  app.post(
+    '/export/instant/:stack',
+    route('admin', "Back up a stack's data sets at one instant, as far as that is possible", StackBackups, {
+      params: Type.Object({ stack: Type.String({ maxLength: 63 }) }),
+    }),
+    async ({ params: { stack } }) => {
+      const taken = await ctx.data.takeInstant(stack, false);
+      expectOk(await ctx.driver.readCurrent(), `stack ${stack}`);
+      return viewInstant(ctx, taken);
     },
   );
 

@@ -1,11 +1,19 @@
 import { type Static, Type } from 'typebox';
+import type { Peer } from '#core/peer/peer.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { imagesIn } from '#core/state/image-references.ts';
 import { hasUnsavedWrites, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { goodTimesOf } from '#core/state/backup-holds.ts';
 import { withoutHold } from '#core/state/volume-holds.ts';
-import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
+import {
+  type BackupRecord,
+  backupOf,
+  type DataSetId,
+  dataSetOf,
+  newestBackup,
+  partsOfDataSet,
+} from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -14,6 +22,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
 import { documentOf } from '#model/task-document-of.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
+import type { TakenInstant } from '#ports/task-backups.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { replicatesByDefault } from '#services/api/default-replication.ts';
 import { Nullable } from '#services/api/schemas-data.ts';
@@ -39,6 +48,21 @@ const Seeds = (description: string) =>
     ),
   );
 
+const SlotBackup = Type.Object({
+  root: Type.String(),
+  at: Type.Number(),
+  files: Type.Number(),
+  sizeBytes: Type.Number(),
+  holders: Type.Array(Type.String({ description: 'ids of machines in reach' })),
+});
+
+export const StackBackups = Type.Object({
+  items: Type.Array(Type.Object({ set: Type.String(), backup: SlotBackup }), {
+    description: 'the data sets that were backed up; those of one instant have the same `at`',
+  }),
+});
+export type StackBackups = Static<typeof StackBackups>;
+
 const SlotData = Type.Object({
   slot: Type.Number(),
   runs: Type.Boolean({ description: 'it may have written more than is in the backup' }),
@@ -46,15 +70,7 @@ const SlotData = Type.Object({
   isOffsiteOnly: Type.Optional(Type.Boolean({ description: 'the cluster takes no backups of it' })),
   liveOn: Type.Optional(Type.String({ description: 'the machine that runs such a slot, and streams its snapshots' })),
   isOwn: Type.Boolean({ description: 'the backup is of this very task, not left by an earlier one of its name' }),
-  backup: Nullable(
-    Type.Object({
-      root: Type.String(),
-      at: Type.Number(),
-      files: Type.Number(),
-      sizeBytes: Type.Number(),
-      holders: Type.Array(Type.String({ description: 'ids of machines in reach' })),
-    }),
-  ),
+  backup: Nullable(SlotBackup),
 });
 export type SlotData = Static<typeof SlotData>;
 
@@ -192,9 +208,23 @@ function viewSlot({ driver: { peer } }: ApiContext, id: DataSetId): SlotData {
     ...(isOffsiteOnly(task?.spec) && { isOffsiteOnly: true, ...(runs && { liveOn: held.node }) }),
   };
   if (newest === undefined) return { ...view, isOwn: false, backup: null };
-  const { root, at, files, sizeBytes } = newest;
-  const backup = { root, at, files, sizeBytes, holders: newest.holders.filter(isThere(peer)) };
-  return { ...view, isOwn: set?.taskId === task?.id, backup };
+  return { ...view, isOwn: set?.taskId === task?.id, backup: viewBackup(peer, newest) };
+}
+
+const viewBackup = (peer: Peer, { root, at, files, sizeBytes, holders }: BackupRecord): Static<typeof SlotBackup> => ({
+  root,
+  at,
+  files,
+  sizeBytes,
+  holders: holders.filter(isThere(peer)),
+});
+
+export function viewInstant({ driver: { peer } }: ApiContext, { roots, at }: TakenInstant): StackBackups {
+  const items = [...roots].flatMap(([set, root]) => {
+    const backup = backupOf(peer.state().dataSets.get(set), root);
+    return backup === undefined ? [] : { set, backup: { ...viewBackup(peer, backup), at: at ?? backup.at } };
+  });
+  return { items };
 }
 
 function viewKeptData(ctx: ApiContext, owners: readonly string[]): NonNullable<ExportView['keptData']> {

@@ -1,8 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { rotationMark } from '#core/state/key-rotations.ts';
-import { inParallel } from '#driver/in-parallel.ts';
 import { type ChunkId, chunkId } from '#model/backups.ts';
-import { ignoreNotFound, toTaskOrgError } from '#model/errors.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import { wallMs } from '#model/ids.ts';
 import { normalizeImage } from '#model/image-reference.ts';
@@ -10,6 +8,7 @@ import { writtenShares } from '#model/shares.ts';
 import { shortLines } from '#model/short-list.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import { SEED_PATTERN, type TaskSpec } from '#model/task-spec.ts';
+import { backUpNow, exportPath, withInstants } from './back-up-first.ts';
 import { type ChunkCopier, openCopier } from './copy-chunks.ts';
 import { exportJobInputs, exportSeeds, exportSlots, type Gap, olderData, type Work } from './export-data.ts';
 import { exportImages, withImagesOf } from './export-images.ts';
@@ -21,10 +20,6 @@ import { stacksIn } from './restore-selection.ts';
 
 // Writes an export, in this order: new backups of running tasks, chunks, chunk lists and the manifest. It deletes nothing, so an
 // interruption at any point leaves earlier exports intact, and the next one resumes.
-
-/** Concurrent backup requests, across all machines. */
-const BACKUPS_AT_ONCE = 4;
-const BACKUP_ATTEMPTS = 3;
 
 interface HeldRoot {
   readonly root: ChunkId;
@@ -66,9 +61,6 @@ export interface Exported {
 
 type TaskView = ExportView['tasks'][number];
 
-export const exportPath = ({ task, stack }: Scope): string =>
-  `/v1/export?${new URLSearchParams({ ...(task !== undefined && { task }), ...(stack !== undefined && { stack }) })}`;
-
 /** Throws the errors of the repository, the peer and the hooks. Data that the cluster cannot supply is reported in the result. */
 export async function writeExport(
   client: ApiClient,
@@ -91,8 +83,8 @@ export async function writeExport(
   });
   let copier: ChunkCopier | undefined;
   try {
-    const failedBackups = await backingUp;
-    const now = await client.get<ExportView>(path, signal);
+    const { failedBackups, instants } = await backingUp;
+    const now = withInstants(await client.get<ExportView>(path, signal), instants);
     // The manifest holds the data keys, so a recovery key from before a rotation must not seal it.
     if (!hasMark(key, rotationMark(now.clusterId, now.dataKeys.length - 1)))
       throw retiredKey(repository.label, 'run the export again; for an off-site target, task-org cluster rotate-keys');
@@ -147,35 +139,6 @@ export async function writeExport(
     copier?.close();
     await writer.close();
   }
-}
-
-const slotsOf = (tasks: readonly TaskView[]) =>
-  tasks.flatMap(({ id, name, desired, data }) =>
-    data.map((one) => ({ ...one, id, set: `${name}.${one.slot}`, isStopped: desired === 'stopped' && !one.isBehind })),
-  );
-
-/** Backs up running slots and the last writes of stopped ones. Returns each failure's reason by data set; the older backup is then used. */
-async function backUpNow(client: ApiClient, tasks: readonly TaskView[], { progress, signal }: ExportOptions) {
-  const slots = slotsOf(tasks).filter(({ isOffsiteOnly }) => !isOffsiteOnly);
-  const running = slots.filter(({ runs }) => runs);
-  if (running.length > 0) progress.step(`backing up ${running.length} running`);
-  const failed = new Map<string, string>();
-  async function backUp({ id, set, slot, runs, isStopped }: (typeof slots)[number], attempt: number): Promise<void> {
-    try {
-      if (runs) await client.json('POST', `/v1/tasks/${id}/backup?slot=${slot}`, undefined, signal);
-      // An earlier release has no such route.
-      else if (isStopped) await client.json('POST', `/v1/export/save/${set}`, undefined, signal).catch(ignoreNotFound);
-    } catch (error) {
-      // The task may have stopped or started since it was listed, as the task of a scheduled job does.
-      const view = await client.get<ExportView>(exportPath({ task: id }), signal).catch(() => undefined);
-      signal?.throwIfAborted();
-      const now = slotsOf(view?.tasks ?? []).find((one) => one.set === set && one.runs !== runs);
-      if ((now?.runs || now?.isStopped) && attempt < BACKUP_ATTEMPTS) return await backUp(now, attempt + 1);
-      failed.set(set, toTaskOrgError(error).message);
-    }
-  }
-  await inParallel(slots, BACKUPS_AT_ONCE, (slot) => backUp(slot, 1));
-  return failed;
 }
 
 /** The snapshots that the repository lacks. `newBytes` is how much each has grown since the last export. */

@@ -45,6 +45,7 @@ function addOptions(command: Command): void {
       ).conflicts(['at', 'backup', 'offsite', 'from', 'delete']),
     )
     .option('--stack <name>', 'a Compose project, if a task has the same name')
+    .option('--mix-times', "for a stack: each service's own last backup up to --at, instead of a common instant")
     .option('--delete', "also delete a folder's entries that were added since")
     .option('--whole-database', 'if the path touches a database, restore all files of that database')
     .addOption(option('--part-of-database', 'restore only the path, which can corrupt the database', 'wholeDatabase'))

@@ -1,10 +1,13 @@
+import { commonInstants, recordInstant } from '#core/backup/instants.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import type { Command } from '#model/commands.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import type { NodeId } from '#model/ids.ts';
+import { INSTANTS_VERSION, MAX_INSTANT_SETS } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
 import { isActive } from '#model/records.ts';
 import { writtenShares } from '#model/shares.ts';
@@ -42,6 +45,13 @@ export function stackBackupRoutes(app: Routes, api: ApiContext, partsIn: PartsIn
       const { tasks, slots, warnings } = await dataOf(api, name);
       return {
         items: slots.map((slot) => ({ id: slot.id, kept: viewBackups(api.driver.peer, slot) })),
+        instants: commonInstants(slots.length > 1 ? slots.map(({ set }) => set) : []).map(
+          ({ at, roots, isManual }) => ({
+            at,
+            backups: [...roots],
+            isManual: isManual === true,
+          }),
+        ),
         running: tasks.filter(isActive).map(({ spec }) => spec.name),
         warnings,
       };
@@ -106,18 +116,11 @@ async function dataOf(api: ApiContext, name: string) {
   return { tasks, slots, warnings };
 }
 
-/**
- * Machines take their snapshots independently, so the pinned round is enclosed by two others. A data set that is the same in the
- * first and the last did not change in between. If that holds for all but one, the pinned backups show the instant of that one.
- * The first round also leaves the second little to read, which keeps its snapshots close together.
- */
+/** Without a common instant, each data set is still backed up, and all that run count as `changing`. */
 async function backUpStack(api: ApiContext, name: string): Promise<StackBackup> {
   const { peer } = api.driver;
   const { slots, warnings } = await dataOf(api, name);
-  const running = slots.flatMap((slot) => {
-    const node = machineOf(slot);
-    return node === undefined ? [] : { slot, node };
-  });
+  const running = slots.filter((slot) => machineOf(slot) !== undefined);
   const idle = slots.filter((slot) => machineOf(slot) === undefined);
   for (const { id, task, slot } of idle) {
     if (task?.desired === 'running' && !['finished', 'failed'].includes(task.slots[slot]?.state.kind ?? ''))
@@ -130,38 +133,30 @@ async function backUpStack(api: ApiContext, name: string): Promise<StackBackup> 
       warnings.push(...(await saveLastWrites(api, id, { ifUnsaved: 'start it, and back it up while it runs' })));
     else await requireSaved(peer, id, NEVER);
   }
-  const round = () =>
-    settleAll(
-      (running.length > 1 ? running : []).map(({ slot, node }) =>
-        api.data.backUpNow(slot.id, node, NEVER).catch((cause: unknown) => {
-          const { code, message, retryable } = toTaskOrgError(cause);
-          throw new TaskOrgError(code, `backup of ${slot.id} on ${nodeName(peer, node)}: ${message}`, {
-            retryable,
-            cause,
-          });
-        }),
-      ),
-    );
-  const before = await round();
   const begunAt = api.clock.mono();
-  const taken = await settleAll(running.map(({ slot }) => backUpSlot(api, slot, { pin: true })));
-  const windowMs = Math.ceil(api.clock.mono() - begunAt);
-  // The backups exist by now. Without the last round, nothing is known to be unchanged.
-  const after = await round().catch(() => []);
-  const items: BackupView[] = taken.map(({ backup }) => backup);
-  warnings.push(...taken.flatMap(({ warning }) => warning ?? []));
+  const { roots, at } = await api.data.takeInstant(name, true);
   await api.driver.readCurrent();
-  for (const { id } of idle) {
-    const { root } = findBackup(findSlot(peer, id), undefined);
-    const obstacle = await pinBackup(api, id, root);
-    if (obstacle !== undefined) warnings.push(`the backup of ${id} will expire like an automatic one: ${obstacle}`);
-    await api.driver.readCurrent();
-    items.push(...viewBackups(peer, findSlot(peer, id)).filter((backup) => backup.id === root));
-  }
-  const changing = running
-    .filter((_, i) => before[i] !== after[i] || before[i] !== taken[i]?.backup.id)
-    .map(({ slot }) => slot.id);
-  return { items: items.sort((a, b) => a.set.localeCompare(b.set)), changing, windowMs, warnings };
+  const items = await settleAll(
+    slots.map(async (slot): Promise<BackupView[]> => {
+      const { id } = slot;
+      if (!roots.has(id) && running.includes(slot)) {
+        const { backup, warning } = await backUpSlot(api, slot, { pin: true });
+        warnings.push(...(warning === undefined ? [] : [warning]));
+        return [backup];
+      }
+      const { root } = findBackup(findSlot(peer, id), roots.get(id));
+      const obstacle = await pinBackup(api, id, root);
+      if (obstacle !== undefined) warnings.push(`the backup of ${id} will expire like an automatic one: ${obstacle}`);
+      await api.driver.readCurrent();
+      return viewBackups(peer, findSlot(peer, id)).filter((backup) => backup.id === root);
+    }),
+  );
+  return {
+    items: items.flat().sort((a, b) => a.set.localeCompare(b.set)),
+    changing: at === undefined ? running.map(({ id }) => id) : [],
+    windowMs: Math.ceil(api.clock.mono() - begunAt),
+    warnings,
+  };
 }
 
 /** A backup from before a volume moved into a data set lacks that volume, so restoring it would empty the volume. */
@@ -185,6 +180,19 @@ async function expectMovedVolumes(
       `stack ${name} was not changed: the backup of ${slot.id} is from before the volume ${missing} moved there`,
       { hint: 'choose a later time, or restore each former holder with task-org restore TASK --backup ID' },
     );
+}
+
+/** The last backups of a stack that has stopped show one instant, to which the restore can be undone. */
+function recordStopped(api: ApiContext, slots: readonly SlotData[]): Command[] {
+  const state = api.driver.peer.state();
+  const backups = slots.flatMap(({ id: set }) => {
+    const root = newestBackup(state.dataSets.get(set))?.root;
+    return root === undefined ? [] : { set, root };
+  });
+  const isPossible =
+    clusterSupports(state, INSTANTS_VERSION) && backups.length > 1 && backups.length <= MAX_INSTANT_SETS;
+  const meta = metaOf(api);
+  return isPossible ? [recordInstant.create(meta, { at: meta.at, backups })] : [];
 }
 
 async function restoreStack(
@@ -223,6 +231,9 @@ async function restoreStack(
     sets: slots.map(({ id }) => id),
     targets: choices,
     readsData: false,
-    stage: () => [chooseBackups.create(metaOf(api), { choices })],
+    stage: (_id, unsaved) => [
+      ...(unsaved.length === 0 ? recordStopped(api, slots) : []),
+      chooseBackups.create(metaOf(api), { choices }),
+    ],
   });
 }

@@ -1,4 +1,5 @@
 import type { ClusterState } from '#core/state/types.ts';
+import type { TaskBackups } from '#ports/task-backups.ts';
 import type { BackupContext } from '../service/context.ts';
 import type { WriterContext } from '../service/import-files.ts';
 import type { RemoteData } from '../service/remote-data.ts';
@@ -11,5 +12,5 @@ export interface StackLookups {
 }
 
 export interface BackupApiContext extends WriterContext, StackLookups {
-  readonly data: RemoteData & { readonly ctx: BackupContext };
+  readonly data: RemoteData & TaskBackups & { readonly ctx: BackupContext };
 }

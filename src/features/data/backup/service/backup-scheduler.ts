@@ -1,4 +1,5 @@
 import { owedAfter } from '#core/backup/hand-over.ts';
+import { debtMs } from '#core/backup/instants.ts';
 import { type LocalStamp, withNewestBase } from '#core/backup/start.ts';
 import type { ReplicaId, DesiredReplica } from '#core/reconcile/types.ts';
 import { isQueued } from '#core/starts/start-times.ts';
@@ -8,26 +9,26 @@ import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '#mod
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { formatGeneration, sameGeneration } from '#model/generation.ts';
 import type { MonoMs, TaskId } from '#model/ids.ts';
+import type { Meeting } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
 import { offsiteOnlyError } from '#model/offsite-only.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
+import { unlessAborted } from '#model/unless-aborted.ts';
 import { backUp } from './back-up.ts';
 import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
-import { instantNow } from './instant.ts';
 import { isEvacuated } from './evacuation.ts';
 import { handOver, handOverVolume } from './hand-over.ts';
-import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
-import { isLarge, restAfterScanMs, shortcutsFor } from './large-data.ts';
+import { isLarge } from './large-data.ts';
 import { type RunningReplica, watchReplicas } from './present-replicas.ts';
 import { aimOf, hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
-import { type BackupContext, epochIdFor, newestOf } from './context.ts';
+import type { BackupContext } from './context.ts';
 import { dataOf, flushVolume, isInVolume } from './volume-context.ts';
+import { type Entry, type LastCapture, type Occasion, runBackup, stampOf, type Together } from './run-backup.ts';
 import { untilStalled } from './set-locks.ts';
 import type { Writer } from './snapshots.ts';
-import type { Instant } from '#ports/data-trees.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { LastBackup } from '#ports/task-backups.ts';
 
@@ -47,6 +48,8 @@ const MAX_CONCURRENT = 2;
 const FINAL_BACKUP_STALL_MS = 120_000;
 /** How long a `keepMemory` request stays valid. The move has started or been abandoned by then. */
 const MEMORY_WANTED_MS = 300_000;
+/** A routine instant waits this long for other work on a member's data. */
+const BUSY_MEMBER_MS = 5_000;
 
 export interface BackupScheduler extends DataHooks {
   /** Saves the replica's memory if it moves soon. Throws not_found if it is not here, refused if unsupported. */
@@ -63,6 +66,8 @@ export interface BackupScheduler extends DataHooks {
    * could make an old one expire. Throws not_found if the replica does not run here.
    */
   backUpAhead(set: DataSetId): Promise<void>;
+  /** Backs up as a member of a common instant. Undefined if that failed before the backup began. `everyMs` is that of a routine one. */
+  backUpTogether(set: DataSetId, meeting: Meeting, everyMs?: number): Promise<CommonBackup | undefined>;
   /** For a snapshot that does not become a backup. Throws not_found if the replica does not run here. */
   running(
     set: DataSetId,
@@ -84,28 +89,17 @@ export interface BackupScheduler extends DataHooks {
   stop(): Promise<void>;
 }
 
-interface LastCapture {
+interface CommonBackup {
   readonly backup: BackupRecord;
-  /** The backup has everything written before this. Later than its `at` if the data has not changed since. */
-  readonly since: Instant;
-  /** Aborted when the replica stops. */
-  readonly stopped: AbortSignal;
+  readonly isCommon: boolean;
 }
 
-interface Entry {
-  of: RunningReplica;
-  /** False while the replica is stopping and only its final backup remains. */
-  isRunning: boolean;
-  status: LastBackup;
-  capture?: LastCapture;
-  readonly removed: AbortController;
-  needsRescan?: boolean;
-  dueAt: MonoMs;
-  /** Since when a backup that is due has waited for other tasks' starts. */
-  postponedSince?: number | undefined;
-}
-
-export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreReporter): BackupScheduler {
+/** `leadInstant` may take a common instant in place of a backup that is due. */
+export function createBackupScheduler(
+  ctx: BackupContext,
+  reporter?: RestoreReporter,
+  leadInstant?: (set: DataSetId) => Promise<void> | undefined,
+): BackupScheduler {
   const { peer, local, clock, log } = ctx;
   const entries = new Map<DataSetId, Entry>();
   /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
@@ -127,7 +121,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   /** Of the running backups, oldest first. A final one is listed under its replica. */
   const startTimes = new Map<DataSetId | ReplicaId, MonoMs>();
   const isAtLimit = (): boolean => inProgress.size >= (ctx.gate?.isSmallMachine ? 1 : MAX_CONCURRENT);
-  const isIdle = (e: Entry): boolean => e.isRunning && !inProgress.has(e.of.set) && !skipsBackups(e.of.replica.taskId);
+  const isIdle = (e: Entry): boolean =>
+    e.isRunning && e.instants.size === 0 && !inProgress.has(e.of.set) && !skipsBackups(e.of.replica.taskId);
   const skipsBackups = (id: TaskId): boolean => isOffsiteOnly(peer.state().tasks.get(id)?.spec);
   /** An update and an eject also stop a task through a replacement, but they change none of such data. */
   const isBeingReplaced = (id: TaskId): boolean =>
@@ -160,7 +155,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const dueAt = (clock.mono() + Math.min(firstMs, of.policy.everyMs)) as MonoMs;
       remove(set);
       savedAtStop.delete(set);
-      entries.set(set, { of, isRunning, dueAt, removed: new AbortController(), status: { at: null, error: '' } });
+      const status = { at: null, error: '' };
+      entries.set(set, { of, isRunning, dueAt, removed: new AbortController(), status, instants: new Set() });
     }
     arm();
   }
@@ -185,6 +181,12 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         continue;
       }
       entry.postponedSince = undefined;
+      const instant = leadInstant?.(entry.of.set);
+      if (instant !== undefined) {
+        // If the instant does not back the entry up, it is still due afterwards.
+        void reserved(entry, () => instant);
+        continue;
+      }
       begin(entry, 'due').catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');
@@ -193,53 +195,34 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     arm();
   }
 
+  async function reserved<T>(entry: Entry, work: () => Promise<T>): Promise<T> {
+    entry.instants.add(work);
+    try {
+      return await work();
+    } finally {
+      entry.instants.delete(work);
+      arm();
+    }
+  }
+
   function begin(
     entry: Entry,
-    occasion: 'due' | 'asked' | 'ahead',
+    occasion: Occasion,
     memory = entry.of.policy.what?.includes('memory'),
+    together?: Together,
   ): Promise<BackupRecord> {
     const cancel = new AbortController();
     const signal = AbortSignal.any([cancel.signal, closing.signal]);
     /** Stays 0 after a failure, which is retried at the usual interval. */
     let restMs = 0;
+    const earlyMs =
+      together?.everyMs === undefined ? 0 : debtMs(entry.of.policy, together.everyMs, entry.dueAt - clock.mono());
+    if (together) signal.addEventListener('abort', together.meeting.leave);
     const done = untilStalled(ctx.locks, LIMITS.dataStallMs)
       .run(entry.of.set, signal, async (s) => {
-        const at = clock.wall();
-        const begunAt = clock.mono();
-        const since = instantNow();
-        const { of, needsRescan: rescan = false } = entry;
-        let error = '';
-        const onMemoryMissing = (why: string): void => {
-          error = `its memory is not in the backup: ${why}`;
-        };
-        // Nothing can write to a replicated volume without an event, so a backup on request need not scan it either.
-        const isReplicated = isInVolume(ctx, of.set);
-        const last = entry.capture?.backup ?? (isReplicated ? newestOf(ctx, of.set) : undefined);
-        const isRoutine = (occasion === 'due' || isReplicated) && !rescan && entry.status.error === '';
-        let scanMs = 0;
-        const writer = {
-          ...of,
-          ...shortcutsFor(of, last, isRoutine),
-          onScanned: (ms: number) => void (scanMs = ms),
-          rescan,
-          isUnrecorded: occasion === 'ahead',
-          generation: of.replica.generation,
-          ...(memory ? { onMemoryMissing } : {}),
-        };
-        const stamp = await stampOf(of, s);
-        const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
-        if (occasion === 'ahead') return backup;
-        if (stamp.parts.length === 0) {
-          error = NOTHING_TO_BACK_UP;
-          if (entry.status.error !== error) log.warn({ set: of.set }, error);
-        }
-        entry.status = { at, error };
-        entry.capture = { backup, since, stopped: entry.removed.signal };
-        if (rescan) entry.needsRescan = false;
-        reporter?.backedUp(of.replica, backup, begunAt, false);
-        restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
-        if (occasion === 'due') restMs = Math.max(restMs, restAfterScanMs(scanMs, of.policy.everyMs));
-        return backup;
+        const result = await runBackup(ctx, entry, { occasion, memory, together, reporter }, s);
+        restMs = result.restMs;
+        return result.backup;
       })
       .catch((error: unknown) => {
         if (!signal.aborted) entry.status = { ...entry.status, error: toTaskOrgError(error).message };
@@ -248,25 +231,13 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       .finally(() => {
         inProgress.delete(entry.of.set);
         startTimes.delete(entry.of.set);
-        if (occasion !== 'ahead') entry.dueAt = (clock.mono() + Math.max(entry.of.policy.everyMs, restMs)) as MonoMs;
+        const waitMs = Math.max(entry.of.policy.everyMs, restMs) + earlyMs;
+        if (occasion !== 'ahead') entry.dueAt = (clock.mono() + waitMs) as MonoMs;
         arm();
       });
     inProgress.set(entry.of.set, { done, cancel });
     startTimes.set(entry.of.set, clock.mono());
     return done;
-  }
-
-  /** The stamp that was written before the replica started. Writes one if there is none. */
-  async function stampOf({ set, replica, runtime }: RunningReplica, signal: AbortSignal): Promise<LocalStamp> {
-    const data = dataOf(ctx, set);
-    const stamp = await data.local.stamp(set);
-    if (stamp !== undefined) return await withImageParts(data, runtime, replica, stamp, signal);
-    const { taskId, generation } = replica;
-    const parts = await partsOf(data, runtime, replica, {}, signal);
-    const epochId = epochIdFor(ctx, generation);
-    const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
-    await data.local.write(first);
-    return first;
   }
 
   function need(set: DataSetId): Entry {
@@ -315,7 +286,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
         const found = await dataOf(ctx, set).local.stamp(set);
         const hasData = of?.hasStarted === true || (found !== undefined && found.partial !== true);
-        const stamp = of && hasData ? await stampOf(of, s) : undefined;
+        const stamp = of && hasData ? await stampOf(ctx, of, s) : undefined;
         if (owed !== undefined) await handOver(ctx, owed, s);
         else if (of !== undefined && stamp !== undefined) {
           const backup = await backUp(dataOf(ctx, set), stamp, undefined, s);
@@ -356,6 +327,24 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     return backup;
   }
 
+  async function backUpTogether(set: DataSetId, meeting: Meeting, everyMs?: number): Promise<CommonBackup | undefined> {
+    const entry = need(set);
+    if (everyMs !== undefined && ctx.volumes?.isRecovering(set)) return undefined;
+    return await reserved(entry, async () => {
+      const patience = everyMs === undefined ? closing.signal : AbortSignal.timeout(BUSY_MEMBER_MS);
+      await unlessAborted(
+        ctx.locks.run(set, patience, async () => {}),
+        patience,
+      );
+      if ((await meeting.reach('admitted')) === 'alone') return undefined;
+      while (inProgress.has(set)) await inProgress.get(set)?.done.catch(() => {});
+      if (entries.get(set) !== entry) return undefined;
+      const together: Together = { meeting, everyMs };
+      const backup = await begin(entry, everyMs === undefined ? 'asked' : 'due', false, together);
+      return { backup, isCommon: together.isCommon === true };
+    });
+  }
+
   async function afterCompletion(replicaId: ReplicaId, replica: DesiredReplica, outer: AbortSignal): Promise<void> {
     if (skipsBackups(replica.taskId)) return;
     replicasChanged();
@@ -365,7 +354,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const signal = AbortSignal.any([outer, closing.signal]);
       // This backup cancels a periodic one, and is itself cancelled by a stop.
       const backup = await untilStalled(ctx.locks, LIMITS.dataStallMs).soon(set, signal, async (s) => {
-        const stamp = await stampOf(entry.of, s);
+        const stamp = await stampOf(ctx, entry.of, s);
         return await backUp(dataOf(ctx, set), stamp, undefined, s);
       });
       requireNotBranch(ctx, set, backup);
@@ -418,10 +407,15 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     afterCompletion,
     replicasChanged,
     backUpNow,
+    backUpTogether,
     backUpAhead: async (set) => void (await backUpNow(set, false, true)),
     running: async (set, signal) => {
       const { of, removed } = need(set);
-      return { writer: of, stamp: await ctx.locks.run(set, signal, (s) => stampOf(of, s)), stopped: removed.signal };
+      return {
+        writer: of,
+        stamp: await ctx.locks.run(set, signal, (s) => stampOf(ctx, of, s)),
+        stopped: removed.signal,
+      };
     },
     wasSavedAtStop: (set) => savedAtStop.has(set),
     statuses: () => new Map([...entries].map(([set, { status }]) => [set, status])),

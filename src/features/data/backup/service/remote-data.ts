@@ -85,7 +85,7 @@ const ChecksAnswer = checker(Type.Array(CheckProgress, { maxItems: MAX_STATUSES 
 const BackedUpAnswer = checker(Type.Object({ root: ChunkIdSchema }));
 const DoneAnswer = checker(Type.Object({}));
 
-export interface RemoteData extends TaskBackups {
+export interface RemoteData extends Omit<TaskBackups, 'takeInstant'> {
   /** A trial restore of the newest backup, on a machine that holds it. */
   tryRestore(set: DataSetRecord, signal: AbortSignal): Promise<VerifiedRestore>;
   /** Compares the last backup with the live volumes, on the machine that runs the replica. */

@@ -24,8 +24,8 @@ export interface Writer extends Pausable {
   readonly rescan?: boolean;
   readonly tracking?: CaptureRequest['tracking'];
   readonly send?: CaptureRequest['send'];
-  /** Receives `Capture.scanMs`. */
-  readonly onScanned?: (scanMs: number) => void;
+  readonly meeting?: CaptureRequest['meeting'];
+  readonly onCaptured?: (capture: Capture) => void;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
   /** If set, the replica's memory is captured too. Called with the reason if that fails. */
@@ -53,14 +53,17 @@ export async function takeSnapshot(
     };
     await runBeforeHook(writer, signal);
     try {
-      const request = { set, parts, previous, freeze, tracking: writer.tracking, send: writer.send };
+      const { tracking, send, meeting } = writer;
+      await meeting?.reach('hooked');
+      const request = { set, parts, previous, freeze, tracking, send, meeting };
       const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
       if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
       taken = await (onMemoryMissing === undefined
         ? deps.trees.capture(request, signal)
         : captureWithMemory(deps.trees, request, { replicaId, runtime, onMemoryMissing }, signal));
-      if (taken.scanMs !== undefined) writer.onScanned?.(taken.scanMs);
+      writer.onCaptured?.(taken);
     } finally {
+      writer.meeting?.leave();
       await runHook(writer, 'after', policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
     }
   }

@@ -108,6 +108,9 @@ export function planRestore(
   for (const { spec } of living)
     if (stack !== undefined && spec.stack === stack && !selected.some(({ task }) => task.spec.name === spec.name))
       warnings.push(`the snapshot has no task ${spec.name}, which stays as it is`);
+  // An export gives the data of a common instant the same time.
+  if (stack !== undefined && new Set(sets.map(({ at }) => at)).size > 1)
+    warnings.push(`the snapshot's data of ${stack} may be from different moments, so its services may not agree`);
   if (sets.length === 0 && missing.length === 0)
     throw new TaskOrgError(
       'not_found',

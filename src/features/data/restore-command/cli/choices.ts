@@ -98,3 +98,9 @@ export function showBackups(sets: readonly (readonly BackupView[])[], flags: Fla
   const others = sets.flat().length - items.length;
   if (others > 0) note(`Backups in between, which --at also finds: ${others}. task-org restore TASK lists them all.`);
 }
+
+export function describeInstants(instants: readonly { readonly at: number }[]): string {
+  const times = instants.map(({ at }) => at);
+  const [first, last] = [formatTime(Math.min(...times)), formatTime(Math.max(...times))];
+  return `Common instants of all its data, which --at prefers: ${times.length}, from ${first} to ${last}.`;
+}

@@ -9,14 +9,14 @@ import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 import { type Listing, note, printWarnings } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
-import { askForChoice, namesLike, showBackups } from './choices.ts';
+import { askForChoice, describeInstants, namesLike, showBackups } from './choices.ts';
 import { trashedUnder, trashHint } from './from-trash.ts';
 import { optionsOf, untilRunning } from './outcome.ts';
 import { argumentOf, type Flags, invalid, type Names, type Subject, subjectOf } from './request.ts';
 
 // A whole task or stack, from the cluster's own backups and branches.
 
-interface History extends Subject {
+interface History extends Subject, Pick<StackHistory, 'instants'> {
   /** The backups and branches of each data set. */
   readonly sets: readonly (readonly BackupView[])[];
   readonly warnings: readonly string[];
@@ -24,8 +24,8 @@ interface History extends Subject {
 
 async function stackHistory(client: ApiClient, name: string): Promise<History | undefined> {
   try {
-    const { items, warnings } = await client.get<StackHistory>(`/v1/stacks/${encodeURIComponent(name)}/backups`);
-    return { kind: 'stack', name, sets: items.map(({ kept }) => kept), warnings };
+    const history = await client.get<StackHistory>(`/v1/stacks/${encodeURIComponent(name)}/backups`);
+    return { ...history, kind: 'stack', name, sets: history.items.map(({ kept }) => kept) };
   } catch (error) {
     // The stack exists, but none of its data has a backup here.
     if (hasCode(error, 'refused')) return { kind: 'stack', name, sets: [], warnings: [] };
@@ -83,6 +83,7 @@ async function requireOldEnough(client: ApiClient, history: History, atMs: numbe
   const backups = history.sets.flat().filter(({ kind }) => kind !== 'branch');
   const oldestAt = Math.min(...backups.map(completedAt));
   if (snapshotAt(history.sets.flat(), atMs, completedAt) || backups.length === 0) return;
+  if (history.instants?.some(({ at }) => at <= atMs)) return;
   const command = `task-org restore ${argumentOf(history)}`;
   const [trashed] = await trashedUnder(client, { task: history.name });
   throw new TaskOrgError(
@@ -103,6 +104,7 @@ export async function restoreFromCluster(client: ApiClient, names: Names, flags:
   const { kind, name } = history;
   if (atMs === undefined && ids.length === 0) {
     showBackups(history.sets, flags);
+    if (history.instants?.length) note(describeInstants(history.instants));
     printWarnings(history.warnings);
     for (const entry of (await trashedUnder(client, names)).slice(0, 3)) note(`Also, ${trashHint(entry)}`);
     askForChoice(flags, `task-org restore ${argumentOf(history)}`);
@@ -112,7 +114,8 @@ export async function restoreFromCluster(client: ApiClient, names: Names, flags:
     throw invalid('a task takes either --at or one backup id');
   if (atMs !== undefined) await requireOldEnough(client, history, atMs);
   const { restoreTask, restoreStack } = await loadBackupRestores();
-  if (kind === 'stack') await restoreStack(client, name, { ids, atMs, timeOf: completedAt }, optionsOf(flags));
+  const choice = { ids, atMs, timeOf: completedAt, mixesTimes: flags.mixTimes };
+  if (kind === 'stack') await restoreStack(client, name, choice, optionsOf(flags));
   else await restoreTask(client, name, atMs === undefined ? ids[0] : { atMs, timeOf: completedAt }, optionsOf(flags));
   if (!flags.dryRun) await untilRunning(client, history);
 }

@@ -11,6 +11,7 @@ export interface Flags extends ConnectionOptions {
   /** The id of an entry, if one is given. */
   readonly trash?: string | true;
   readonly stack?: string;
+  readonly mixTimes?: true;
   readonly delete?: true;
   readonly wholeDatabase?: true;
   readonly partOfDatabase?: true;
@@ -54,6 +55,8 @@ export function readRequest(name: string | undefined, typed: string | undefined,
     throw invalid('a name or an id is empty');
   if (!isOffsite && hasSourceFlags(flags))
     throw invalid('a flag for off-site snapshots is given', 'add --offsite or --from, or leave it out');
+  if (flags.mixTimes && (at === undefined || isOffsite || name?.includes(':')))
+    throw invalid("--mix-times applies only to a stack with --at, from the cluster's own backups");
   // A stack's other data sets need a time.
   if (at !== undefined && backup !== undefined && (isOffsite || name?.includes(':')))
     throw invalid('give either --at or --backup, not both');

@@ -6,6 +6,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { bytes, note, print, shortId } from '#terminal/output.ts';
 import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
+import { describeMoments, instantAt } from './instants.ts';
 import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 
 // Backs up and restores all data of a stack.
@@ -22,18 +23,19 @@ export async function backUpStack(client: ApiClient, stack: string): Promise<voi
   if (changing.length <= 1) note('These backups show the stack at one instant.');
   else
     note(
-      `warning: ${changing.join(', ')} were being written, so their backups may be up to ${(windowMs / 1000).toFixed(1)} s apart; ` +
-        'for one instant, stop the stack first, or give the services one x-task-org.group',
+      `warning: ${changing.join(', ')} could not be paused together, so their backups may be up to ${(windowMs / 1000).toFixed(1)} s apart; ` +
+        'for one instant, try again, or stop the stack first',
     );
   note(`back to them: ${restoreCommandLine(`--stack ${stack}`, ...items.map(({ id }) => id))}`);
 }
 
-/** A backup for each data set: the one among `ids` that is its own, else the last one up to `atMs`, else the newest. */
+/** A backup for each data set: the one among `ids` that is its own, else that of `instant`, else the last one up to `atMs`, else the newest. */
 export function chooseBackups(
   sets: StackHistory['items'],
   ids: readonly string[],
   atMs: number | undefined,
   timeOf?: Moment['timeOf'],
+  instant?: readonly string[],
 ): BackupView[] {
   const named = ids.flatMap((id) => {
     const found = sets.flatMap((set) => {
@@ -52,11 +54,12 @@ export function chooseBackups(
       throw new TaskOrgError('invalid_input', `${id} matches several backups`, { hint: 'give more of the id' });
     return found;
   });
-  return sets.map((set) => {
+  return sets.map((set, i) => {
     const [own, ...others] = new Set(named.filter((one) => one.set === set.id));
     if (others.length > 0)
       throw new TaskOrgError('invalid_input', `several backups of ${set.id} are given; choose one`);
     if (own !== undefined) return own;
+    if (instant !== undefined) return backupById(set, instant[i]);
     if (atMs !== undefined) return backupAt(set, atMs, timeOf);
     if (ids.length === 0) return backupById(set, undefined);
     throw new TaskOrgError('invalid_input', `none of the ids is a backup of ${set.id}`, {
@@ -65,19 +68,25 @@ export function chooseBackups(
   });
 }
 
+interface StackChoice extends Pick<Moment, 'timeOf'> {
+  readonly ids: readonly string[];
+  readonly atMs: number | undefined;
+  /** Each data set takes its own last backup up to `atMs`, even if the stack has a common instant. */
+  readonly mixesTimes?: boolean | undefined;
+}
+
 export async function restoreStack(
   client: ApiClient,
   stack: string,
-  {
-    ids,
-    atMs,
-    timeOf,
-  }: { readonly ids: readonly string[]; readonly atMs: number | undefined } & Pick<Moment, 'timeOf'>,
+  { ids, atMs, timeOf, mixesTimes }: StackChoice,
   { yes, dryRun, report = printReplaced }: RestoreOptions,
 ): Promise<void> {
-  const { items, running, warnings } = await client.get<StackHistory>(route(stack, 'backups'));
-  const chosen = chooseBackups(items, ids, atMs, timeOf);
+  const history = await client.get<StackHistory>(route(stack, 'backups'));
+  const { items, running, warnings } = history;
+  const instant = atMs === undefined || mixesTimes ? undefined : instantAt(history, atMs);
+  const chosen = chooseBackups(items, ids, atMs, timeOf, instant?.backups);
   for (const one of chosen) note(`${one.set} continues from ${describeBackup(one)}.`);
+  for (const line of describeMoments(history, chosen, atMs, `task-org restore --stack ${stack}`)) note(line);
   for (const warning of warnings) note(`warning: ${warning}`);
   note('Later writes are not in them; the current data is kept as branches.');
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
