@@ -36,3 +36,7 @@ test('a mistake names all unset variables of its value, and those of no other va
     expect.not.stringContaining('variable'),
   ]);
 });
+
+test("the colons of a registry's IPv6 address are no empty parts", () => {
+  expect(mistakesIn('image: "[fd00::1]:5000/app:1"')).toEqual([]);
+});

@@ -114,7 +114,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
     // An unset variable leaves such a name, which would otherwise fail only at the pull.
-    if (/(^|[/:@])([/:@]|$)/.test(service.image || name))
+    if (/(^|[/:@])([/:@]|$)/.test((service.image || name).replace(/^\[[\da-f:]+\]/i, 'host')))
       diagnostics.error(diagnostics.locate(service, 'image'), `a part of the image's name ${service.image} is empty`);
     const { binds = [], shares = [], tmpfs = [] } = sorted.get(name) ?? {};
     const fields = {
