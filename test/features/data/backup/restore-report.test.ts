@@ -77,7 +77,7 @@ function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
     slot,
     restart: (id: NodeId) => reporters.set(id, boot(id, 0)),
     /** Records a new backup at `at`. */
-    commit(at: number): void {
+    commit(at: number, spanMs?: number): void {
       time.now = at;
       const sequence = (newest?.sequence ?? 0) + 1;
       const { generation, taskId } = first;
@@ -85,6 +85,7 @@ function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
       const root = chunkId(`bafkrei${'abcdefg'.charAt(sequence).repeat(52)}`);
       const parent = newest?.root ?? null;
       newest = { ...sizes, root, parent, generation, sequence, at: wallMs(at), source: OLD, holders: [OLD, MASTER] };
+      if (spanMs !== undefined) newest = { ...newest, spanMs };
       records.commit({ type: 'backup.commit', taskId, slot: 0, set: dataSetOf('db', 0), backup: newest });
     },
     /** A backup run at `at` finds the data in the newest backup. */
@@ -128,6 +129,14 @@ test('the window ends when the machine was last heard, whatever the clocks say',
     'db.0 on new restored the backup of 1970-01-01T00:00:10Z (bbbbbbbbbbbb); up to 7 s of writes are missing, counted until old was last heard',
   );
   expect(s.records.task.decisions.at(-1)).toMatchObject({ what: 'restored', restore: s.slot().restore });
+});
+
+test('the report names the time that chooses its backup in --at', async () => {
+  const s = scene(14);
+  s.commit(10_000, 2_345);
+  s.die(16_000);
+  await s.start(NEW, 'backup');
+  expect(s.message()).toContain('restored the backup of 1970-01-01T00:00:12.345Z');
 });
 
 test('an idle volume counts from its last backup run, not from its last record', async () => {

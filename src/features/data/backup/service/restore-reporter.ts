@@ -1,12 +1,12 @@
 import { missingMs } from '#core/backup/missing-writes.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { membersOf } from '#core/state/groups.ts';
-import { type BackupRecord, backupOf, type DataSetId, dataSetOf } from '#model/backups.ts';
+import { type BackupRecord, backupOf, completedAt, type DataBase, type DataSetId, dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
-import type { MonoMs } from '#model/ids.ts';
+import { type MonoMs, wallMs } from '#model/ids.ts';
 import type { PreviousReplica, SlotRecord } from '#model/records.ts';
-import { RESTORE_REPORT_VERSION, type RestoreReport } from '#model/restore-report.ts';
+import { EXACT_TIME_VERSION, RESTORE_REPORT_VERSION, type RestoreReport } from '#model/restore-report.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { recordRestore } from '#core/backup/record-restore.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -83,6 +83,11 @@ export function createRestoreReporter(
 
   const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
 
+  function describeBase(set: DataSetId, { root, at }: DataBase): RestoreReport['backup'] {
+    const backup = clusterSupports(peer.state(), EXACT_TIME_VERSION) && backupOf(peer.state().dataSets.get(set), root);
+    return { root, at, ...(backup && { completedAt: wallMs(completedAt(backup)) }) };
+  }
+
   async function estimate(replica: DesiredReplica, previous: PreviousReplica): Promise<number | null> {
     const { base } = replica;
     if (previous.released) return 0;
@@ -112,7 +117,7 @@ export function createRestoreReporter(
         const isOwnData = source === 'local' && previous.node === peer.self;
         await record(replica, {
           source,
-          backup: source === 'backup' && base !== undefined ? { root: base.root, at: base.at } : null,
+          backup: source === 'backup' && base !== undefined ? describeBase(setOf(replica), base) : null,
           previousNode: previous.node,
           missingMs: source === 'replica' ? 0 : isOwnData ? null : await (early ?? estimate(replica, previous)),
         });

@@ -1,5 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { formatTime } from '#model/dates.ts';
+import { formatAge } from '#model/human-units.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -60,9 +61,11 @@ export function treeOf(source: Source, { root }: ExportedData): SnapshotReader {
   return new SnapshotReader(root, source.manifest.dataKeys, fetch, CHUNKS_PER_DOWNLOAD);
 }
 
-export const moment = (at: number): string => `${formatTime(at)} (${age(at)})`;
+/** Relative, because only the snapshot's own time chooses it in `--at`. */
+export const dataTime = ({ at }: { readonly at: number }, snapshot: Pick<Source, 'at'>): string =>
+  snapshot.at - at < 1000 ? 'that time' : `${formatAge(snapshot.at - at)} before that`;
 
 export function noteSnapshot({ label, at, manifest, warnings }: Source): void {
-  note(`From the snapshot of ${moment(at)} of cluster ${manifest.clusterId} in ${label}:`);
+  note(`From the snapshot of ${formatTime(at)} (${age(at)}) of cluster ${manifest.clusterId} in ${label}:`);
   printWarnings(warnings);
 }

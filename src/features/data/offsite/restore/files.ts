@@ -17,7 +17,7 @@ import { note, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
 import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
 import type { Source } from '#features/data/export/client.ts';
-import { livingTasks, moment, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
+import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { isolatePath } from './isolated-path.ts';
 import { findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
 import type { ReplacedPath } from './schemas.ts';
@@ -80,7 +80,7 @@ export async function restorePath(
   const { plan, cost } = (await post(true).catch(ignoreNotFound)) ?? {};
   for (const one of plan?.items.filter(({ change }) => change === 'removed') ?? [])
     note(escapeLine(`delete  ${posix.join(wanted.path, one.path.slice(to.length))}`));
-  note(`${wanted.path} in ${set} is replaced by that of ${moment(data.at)}; a directory loses its newer files.`);
+  note(`${wanted.path} in ${set} is replaced by that of ${dataTime(data, source)}; a directory loses its newer files.`);
   if (plan)
     note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
   note('Everything else stays; the current data is kept as a branch.');

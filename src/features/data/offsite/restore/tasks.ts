@@ -9,7 +9,7 @@ import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replace
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '#features/data/export/client.ts';
 import type { FeatureRestores } from '#features/restore.ts';
-import { livingTasks, moment, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
+import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { type Plan, planRestore, selectStack, selectTasks, setsOf } from './plan.ts';
 import type { SwitchRequest } from './schemas.ts';
 
@@ -104,7 +104,7 @@ async function showPlan(client: ApiClient, source: Source, { names, stack }: Tas
   const sets = plan.sets.map(({ set, root, at }) => ({ set, root, at }));
   if (sets.length > 0) await postSwitch(client, { sets, dryRun: true, ...(stack !== undefined && { stack }) });
   for (const { set, at, files, sizeBytes } of plan.sets)
-    note(`${set} continues from its data of ${moment(at)}: ${files} files, ${bytes(sizeBytes)}.`);
+    note(`${set} continues from its data of ${dataTime({ at }, source)}: ${files} files, ${bytes(sizeBytes)}.`);
   if (plan.missing.length > 0) note(`${plan.missing.join(', ')}: not in the cluster; created as in the snapshot.`);
   printWarnings(plan.warnings);
   if (sets.length > 0) {
