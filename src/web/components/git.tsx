@@ -112,7 +112,7 @@ export function StackGit({ stack }: { stack: string }) {
 
 export function Repositories() {
   const { repositories = [], items = [] } = useGit() ?? {};
-  return repositories.map(({ name, url, commit, error, warnings }) => (
+  return repositories.map(({ name, url, commit, error, warnings, variables = [], envFiles = [] }) => (
     <Card
       key={name}
       title={`Repository ${name}`}
@@ -120,7 +120,13 @@ export function Repositories() {
         <Action label="Poll now" done="Poll requested" run={() => call('POST', v1`/git/repositories/${name}/poll`)} />
       }
     >
-      <Facts items={{ URL: url, 'Latest commit': commitText(commit) }} />
+      <Facts
+        items={{
+          URL: url,
+          'Latest commit': commitText(commit),
+          Environment: [...envFiles, ...variables].join(', ') || NONE,
+        }}
+      />
       {(error || warnings.length > 0) && <Notice>{[error ?? [], warnings].flat().join('\n')}</Notice>}
       <Table
         rows={items.filter(({ repository }) => repository === name)}

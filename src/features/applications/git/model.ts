@@ -23,6 +23,8 @@ export const GIT_LIMITS = {
   questions: 20,
   /** The entries of one stack's grant. */
   access: 100,
+  /** A repository's variables and env files. They fit in a command with its other settings. */
+  environmentBytes: 32 * 1024,
   reasonLength: 1024,
   differenceLength: 8 * 1024,
 } as const;
@@ -46,7 +48,7 @@ export type Policy = Static<typeof Policy>;
 export const SETTINGS = {
   url: Str(1024),
   ref: Type.String({ maxLength: 256, description: 'HEAD, refs/heads/BRANCH or refs/tags/TAG' }),
-  paths: Type.Array(RepositoryPath, { maxItems: 32, description: "patterns of the stacks' folders" }),
+  paths: Type.Array(RepositoryPath, { maxItems: 32, description: "patterns of the stacks' folders or files" }),
   pollMs: Whole(POLL.leastMs, POLL.mostMs),
   policy: Policy,
   username: Type.Optional(Str(256)),
@@ -54,7 +56,22 @@ export const SETTINGS = {
   hostKey: Type.Optional(Type.String({ maxLength: 2048, description: "the SSH server's public key" })),
 };
 
+export const EnvFile = Closed({
+  text: Str(GIT_LIMITS.environmentBytes),
+  origin: Type.Optional(
+    Type.String({ maxLength: 1024, description: 'an absolute path by which stacks may name it too' }),
+  ),
+});
+
+/** What a repository's stacks need and git lacks. An env file's key is absolute, or relative to the repository's top. Since version 14. */
+export const Environment = Closed({
+  variables: Type.Optional(Type.Record(Type.String(), Type.String())),
+  envFiles: Type.Optional(Type.Record(Type.String(), EnvFile)),
+});
+export type Environment = Static<typeof Environment>;
+
 export const Credentials = Closed({
+  ...Environment.properties,
   sshKey: Type.Optional(Str(4096)),
   token: Type.Optional(Str(4096)),
   /** The age identities with which `sops` decrypts. */
@@ -130,6 +147,9 @@ export const Access = Type.Array(Str(256), { maxItems: GIT_LIMITS.access });
 /** What commits may give a stack beyond the rights of a push. `scope-access.ts` of the API's access rules words the entries. */
 export const Grant = Closed({ access: Access, by: Str(64), at: Whole() });
 
+/** The name that the stack's files declare, if the stack has another because that one is not unique. Since version 14. */
+const SharedName = Type.Optional(StackName);
+
 /** Ties a stack to its folder in a repository. */
 export const Link = Closed({
   ...VERDICT,
@@ -159,6 +179,7 @@ export const Link = Closed({
   policy: Type.Optional(Policy),
   /** Since version 14. */
   grant: Type.Optional(Grant),
+  sharedName: SharedName,
   /** It holds for the latest digest only. `answered` has digests of the questions that the person was shown. */
   approval: Type.Optional(Closed({ ...Choices.properties, by: Str(64), answered: Type.Array(Str(32)) })),
 });
@@ -171,5 +192,5 @@ export const fetchStates = defineRecord({ prefix: 'git-fetch', schema: FetchStat
 /** The key is the stack's name. */
 export const links = defineRecord({ prefix: 'git-stack', schema: Link, ...EXPORTED });
 
-export const FoundStack = Closed({ stack: StackName, path: RepositoryPath, digest: Digest });
+export const FoundStack = Closed({ stack: StackName, path: RepositoryPath, digest: Digest, sharedName: SharedName });
 export type FoundStack = Static<typeof FoundStack>;

@@ -1,13 +1,27 @@
 import { type Static, Type } from 'typebox';
 import { Closed, Null } from '#model/record-schemas.ts';
 import { Commit } from '#features/applications/stack-updates/model.ts';
-import { Choices, Credentials, Digest, Grant, LINK_STATES, Policy, RepositoryName, SETTINGS } from './model.ts';
+import {
+  Choices,
+  Credentials,
+  Digest,
+  EnvFile,
+  Grant,
+  LINK_STATES,
+  Policy,
+  RepositoryName,
+  SETTINGS,
+} from './model.ts';
 
 // Bodies of the routes below /v1/git.
 
 export const RepositoryChange = Closed({
   ...Type.Partial(Closed(SETTINGS)).properties,
   ...Credentials.properties,
+  variables: Type.Optional(Type.Record(Type.String(), Null(Type.String()), { description: 'null removes one' })),
+  envFiles: Type.Optional(
+    Type.Record(Type.String(), Null(EnvFile), { description: "by their paths, absolute or from the repository's top" }),
+  ),
   hostKey: Type.Optional(Null(SETTINGS.hostKey)),
   newKey: Type.Optional(Type.Boolean({ description: 'replace the SSH key that the cluster has made' })),
 });
@@ -19,6 +33,8 @@ export const RepositoryView = Type.Object({
   name: Type.String(),
   ...Type.Pick(Closed(SETTINGS), ['url', 'ref', 'paths', 'pollMs', 'policy']).properties,
   publicKey: Type.Optional(Type.String({ description: 'the deploy key to give to the server' })),
+  variables: Type.Optional(Type.Array(Type.String(), { description: 'only their names' })),
+  envFiles: Type.Optional(Type.Array(Type.String(), { description: 'only their paths' })),
   hostFingerprint: Type.Optional(Type.String()),
   commit: Type.Optional(Commit),
   error: Type.Optional(Type.String({ description: 'why the last poll failed' })),

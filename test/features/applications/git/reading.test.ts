@@ -313,7 +313,9 @@ describe.skipIf(lacks('program:git'))('a scan', () => {
     });
     expect(await scanOf(source)).toEqual({
       stacks: [],
-      warnings: ['no folder that matches * has a Compose file, but stacks/broken has one'],
+      warnings: [
+        "no folder that matches * has a Compose file, but stacks/broken has one, which --path 'stacks/*' would find",
+      ],
     });
   });
 

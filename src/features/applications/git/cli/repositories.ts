@@ -2,18 +2,20 @@ import { type Command, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatDuration } from '#model/human-units.ts';
-import { clientAction, collect, examples, formatOption, listOptions } from '#terminal/command.ts';
+import { clientAction, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { type Column, type ListOptions, note, print, printList } from '#terminal/output.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { readSecret } from '#terminal/typed-input.ts';
 import { POLL } from '../model.ts';
+import { finds } from '../patterns.ts';
 import type { GitView, RepositoryChange, RepositoryView } from '../schemas.ts';
+import { type EnvironmentOptions, environmentFrom, environmentOptions, repeated } from './environment-options.ts';
 import { offerGrants, printGrants } from './grants.ts';
 import { checkKeyUse, readCertificates, readFlagFile } from './key-files.ts';
 import { fetchGit, hasFailed, printRepositoryProblems, printStacks, untilSettled } from './listing.ts';
 import { describePolicy, type PolicyOptions, policyFrom, policyOptions } from './policy-options.ts';
 
-interface SettingOptions extends PolicyOptions {
+interface SettingOptions extends PolicyOptions, EnvironmentOptions {
   readonly url?: string;
   readonly branch?: string;
   readonly tag?: string;
@@ -42,17 +44,22 @@ const COLUMNS: Column<RepositoryView>[] = [
   { title: 'COMMIT', value: ({ commit }) => commit?.id.slice(0, 7) ?? '' },
   { title: 'POLLS', value: ({ pollMs }) => formatDuration(pollMs) },
   { title: 'DEPLOYS', value: ({ policy }) => describePolicy(policy) },
+  {
+    title: 'ENVIRONMENT',
+    width: 50,
+    value: ({ envFiles = [], variables = [] }) => [...envFiles, ...variables].join(' '),
+  },
 ];
 
 const settingOptions = (command: Command): Command =>
   policyOptions(
-    command
+    environmentOptions(command)
       .addOption(new Option('--branch <name>', "the branch to follow (default: the server's default)").conflicts('tag'))
       .option('--tag <name>', 'follow this tag, wherever it is moved')
       .option(
         '--path <pattern>',
-        "the stacks' folders, such as 'stacks/*' (repeatable)",
-        (pattern: string, before: string[] = []) => collect(pattern, before),
+        "the stacks' folders or files, such as 'stacks/*' or 'stacks/*.yml' (repeatable)",
+        repeated,
       )
       .option(
         '--interval <duration>',
@@ -85,6 +92,7 @@ async function changeFrom(options: SettingOptions): Promise<RepositoryChange> {
   const ref = tag === undefined ? branch !== undefined && `refs/heads/${branch}` : `refs/tags/${tag}`;
   return {
     policy: policyFrom(options),
+    ...(await environmentFrom(options)),
     ...(url !== undefined && { url }),
     ...(ref && { ref }),
     ...(paths && { paths }),
@@ -108,6 +116,18 @@ const only =
 
 function printHostKey({ hostFingerprint }: RepositoryView): void {
   if (hostFingerprint !== undefined) note(`The server's key is pinned: ${hostFingerprint}`);
+}
+
+/** Throws if a pattern of `--path` finds no stack. The repository's warnings, which were printed, suggest a better one. */
+function expectMatches({ repositories, items }: GitView): void {
+  for (const { name, paths, commit } of repositories) {
+    const found = items.filter(({ repository }) => repository === name);
+    const unmatched = paths.find((pattern) => !found.some(({ path }) => finds(pattern, path)));
+    if (commit !== undefined && unmatched !== undefined)
+      throw new TaskOrgError('not_found', `--path '${unmatched}' finds no stack in the repository ${name}`, {
+        hint: `correct it with task-org git set ${name} --path PATTERN`,
+      });
+  }
 }
 
 /** Waits for a poll, and offers grants for its stacks. It asks only about a repository that had no commit `before`. */
@@ -143,6 +163,7 @@ async function showFirstPoll(
   }
   printStacks(view);
   if (repository?.error !== undefined) process.exitCode = 1;
+  else if (options.path !== undefined) expectMatches(view);
 }
 
 function changeCommands(group: Command): void {
@@ -162,6 +183,8 @@ function changeCommands(group: Command): void {
   });
   const set = settingOptions(group.command('set <name>').description("change a repository's settings"))
     .option('--url <url>', 'its new URL')
+    .option('--env-rm <name>', 'remove a variable (repeatable)', repeated)
+    .option('--env-file-rm <path>', 'remove an env file; stacks that name it keep their copy (repeatable)', repeated)
     .addOption(new Option('--new-key', 'for SSH: replace the deploy key').conflicts('sshKeyFile'))
     .addOption(
       new Option('--forget-host-key', 'for SSH: pin the key that the server presents next').conflicts('hostKey'),
@@ -229,5 +252,6 @@ export function repositoryCommands(group: Command): void {
     printStacks(view, options);
     if (options.format === 'json') view.repositories.forEach(printRepositoryProblems);
     if (hasFailed(view)) process.exitCode = 1;
+    else expectMatches(view);
   });
 }

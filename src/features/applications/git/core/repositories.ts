@@ -86,7 +86,8 @@ interface Scan {
 }
 
 /** Returns a warning if the stack belongs to another repository. */
-function linkStack(change: Change, scan: Scan, { stack, path, digest }: FoundStack): string[] {
+function linkStack(change: Change, scan: Scan, { stack, digest, ...place }: FoundStack): string[] {
+  const { path, sharedName } = place;
   const { repository, commit } = scan;
   const before = links.get(change.state, stack);
   if (before === undefined) {
@@ -95,20 +96,21 @@ function linkStack(change: Change, scan: Scan, { stack, path, digest }: FoundSta
       ...(exists && { existed: true as const }),
       ...(scan.isFirstScan && { isClaimed: true as const }),
     };
-    const link = { repository, path, latest: { digest, commit }, failed: [], stamp: 0, changedAt: change.at };
+    const link = { repository, ...place, latest: { digest, commit }, failed: [], stamp: 0, changedAt: change.at };
     saveLink(change, stack, { ...link, ...existed, state: 'pending', reason: '' });
     return [];
   }
   if (before.repository !== repository)
     return [fitted(`${path} is ignored, since stack ${stack} follows the repository ${before.repository}`)];
-  const { isMissing, ...link } = { ...before, path, ...(scan.isFirstScan && { isClaimed: true as const }) };
+  const { isMissing, sharedName: _sharedName, ...kept } = before;
+  const link = { ...kept, ...place, ...(scan.isFirstScan && { isClaimed: true as const }) };
   if (digest !== link.latest.digest) {
     const { approval: _, ...next } = { ...link, latest: { digest, commit } };
     saveLink(change, stack, link.state === 'deploying' ? next : followLatest(next));
   } else if (scan.comparesAgain.includes(link.retry ? 'invalid' : link.state) || link.isClaimed !== before.isClaimed) {
     const { comparedRevision: _, ...next } = link;
     saveLink(change, stack, next);
-  } else if (isMissing || path !== before.path) saveLink(change, stack, link);
+  } else if (isMissing || path !== before.path || sharedName !== before.sharedName) saveLink(change, stack, link);
   return [];
 }
 

@@ -71,6 +71,9 @@ function questionsAboutTasks(state: ClusterState, stack: string, link: Link, fou
     isNew &&
       missing.length > 0 &&
       `it would start without data, and ${missing.join(', ')} has left git; if you renamed that folder, keep the stack's name with name: in its Compose file`,
+    isNew &&
+      link.sharedName !== undefined &&
+      `another stack has the name ${link.sharedName}, so ${link.path} would start as ${stack}, without data; to keep data that it has under Docker, adopt it first; to choose its name, add name: to its Compose file`,
     underDocker.length > 0 &&
       `Docker has this project on ${underDocker.join(', ')}, and it would start without that data; run task-org adopt ${stack} there first`,
     Boolean(pausedUpdate(state, stack)?.applied?.backups.length) &&

@@ -43,10 +43,10 @@ export class Checkout {
   readonly entries: readonly Entry[];
   /** The files that are now in plain text. */
   readonly decrypted = new Set<string>();
-  readonly #source: Source;
+  readonly source: Source;
 
   private constructor(source: Source, root: string, entries: readonly Entry[]) {
-    this.#source = source;
+    this.source = source;
     this.root = root;
     this.entries = entries;
   }
@@ -72,7 +72,7 @@ export class Checkout {
   }
 
   git(args: readonly string[], options: GitOptions = {}): Promise<string> {
-    const env = { GIT_DIR: this.#source.gitDir, GIT_WORK_TREE: this.root, GIT_INDEX_FILE: this.scratch('.index') };
+    const env = { GIT_DIR: this.source.gitDir, GIT_WORK_TREE: this.root, GIT_INDEX_FILE: this.scratch('.index') };
     return git(args, { cwd: this.root, env, ...options });
   }
 
@@ -161,7 +161,7 @@ export class Checkout {
         return await work();
       } catch (error) {
         if (!(error instanceof StillEncrypted)) throw error;
-        await decryptInPlace(error.message, this.nameOf(error.message), this.#source.sopsKey);
+        await decryptInPlace(error.message, this.nameOf(error.message), this.source.sopsKey);
         this.decrypted.add(error.message);
       }
   }

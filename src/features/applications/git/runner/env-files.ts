@@ -41,6 +41,19 @@ function assignmentsIn(text: string): { name: string; text: string }[] {
   return assignments;
 }
 
+/** The wanted assignments of a file, and those that they refer to. */
+export function assignmentsOf(file: string, isWanted: (name: string) => boolean): string {
+  let kept = '';
+  for (const { name, text } of assignmentsIn(file).reverse())
+    if (isWanted(name) || kept.includes(`$${name}`) || kept.includes(`\${${name}`)) kept = text + kept;
+  return kept;
+}
+
+const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '"': '\\"', '\\': '\\\\', $: '$$' };
+
+export const assignmentOf = ([name, value]: readonly [string, string]): string =>
+  `${name}="${value.replace(/[\n\r"\\$]/g, (one) => ESCAPES[one] ?? one)}"`;
+
 /**
  * Adds to git's text the variables that only the cluster has. If the stored file has come from git before, these are the ones
  * above the marker, so a variable that a commit deletes does not stay.
@@ -50,9 +63,6 @@ export function withClusterVariables(fromGit: string, stored: string, wasFromGit
   const [clusterPart = '', ...rest] = stored.split(MARKER);
   // A file with mistakes stays as it is, so that the error has the line number in git.
   if (own === undefined || (wasFromGit && rest.length === 0)) return fromGit;
-  let kept = '';
-  // An assignment that git replaces stays too if a later one refers to it.
-  for (const { name, text } of assignmentsIn(clusterPart).reverse())
-    if (!own.includes(name) || kept.includes(`$${name}`) || kept.includes(`\${${name}`)) kept = text + kept;
+  const kept = assignmentsOf(clusterPart, (name) => !own.includes(name));
   return kept === '' ? fromGit : kept + MARKER + fromGit;
 }

@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto';
-import { basename, isAbsolute, join, relative, resolve } from 'node:path';
+import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path';
 import { decodeTextFile } from '#adapters/host/text-file.ts';
 import { ApiClient } from '#client/api-client.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
@@ -15,6 +15,7 @@ import { hasContent } from './binds.ts';
 import type { Checkout } from './checkout.ts';
 import { namesIn, withClusterVariables } from './env-files.ts';
 import type { KnownStack, Source } from './protocol.ts';
+import { DEFAULTS_FILE, SharedVariables } from './shared-variables.ts';
 
 const tools = await loadProjectTools();
 
@@ -41,6 +42,8 @@ export const shortHash = (value: unknown): string => hash('sha256', JSON.stringi
 /** A stack's files: those in its folder of a commit, and those that only the cluster has. */
 export class GitProject {
   readonly directory: string;
+  /** Its Compose file, if the stack's path is that file and not a folder. */
+  readonly file: string | undefined;
   /** Where the folder was before git deployed it. The project may name its own files by their absolute paths there. */
   readonly formerDirectory: string | undefined;
   readonly known: KnownStack;
@@ -48,11 +51,15 @@ export class GitProject {
   /** The files that git has supplied, relative to the stack's folder. */
   readonly supplied = new Set<string>();
   readonly #checkout: Checkout;
+  readonly #shared: SharedVariables;
   /** Maps the name of each file and bind that was looked up in git to its real path there. */
   readonly #inputs = new Map<string, string>();
 
   constructor(checkout: Checkout, known: KnownStack, view?: ProjectView) {
-    this.directory = resolve(checkout.root, known.path);
+    const path = resolve(checkout.root, known.path);
+    this.file = checkout.entries.find((one) => one.path === path)?.path;
+    this.directory = this.file === undefined ? path : dirname(path);
+    this.#shared = new SharedVariables(checkout.source.environment ?? {}, checkout.root, this.directory);
     const last = view?.project.directory;
     this.formerDirectory = known.formerDirectory ?? (last?.includes(`/${CLONES_DIRECTORY}/`) ? undefined : last);
     this.view = view;
@@ -87,12 +94,13 @@ export class GitProject {
     return isKnown && isWithin(place, root) ? place : undefined;
   }
 
-  /** Covers the content and the executable bit of git's files at these paths, by default at all inputs so far. */
+  /** Covers the content and the executable bit of git's files at these paths, by default at all inputs so far, with the repository's variables. */
   digest(inputs: Iterable<readonly [name: string, real: string]> = this.#inputs): string {
     const lines = [...inputs].flatMap(([name, real]) =>
       this.#checkout.below(real).map(({ path, mode, id }) => `${mode} ${id} ${join(name, relative(real, path))}`),
     );
-    return shortHash([...new Set(lines)].sort());
+    const shared = inputs === this.#inputs ? [...this.#shared.inputs].map((one) => JSON.stringify(one)) : [];
+    return shortHash([...new Set([...lines, ...shared])].sort());
   }
 
   #stored(path: string): { role?: 'compose' | 'env'; bytes: Buffer } | undefined {
@@ -117,6 +125,13 @@ export class GitProject {
     const path = resolve(given);
     const [name, stored] = [this.nameOf(path), this.#stored(path)];
     const place = this.#inCheckout(path);
+    // The repository's env file replaces the stack's copy of it.
+    const shared = this.#shared.read(path, [place, this.formerDirectory && resolve(this.formerDirectory, name)]);
+    if (shared !== undefined) {
+      this.supplied.add(name);
+      const inGit = place && this.#fromGit(place);
+      return Buffer.from(inGit ? withClusterVariables(decodeTextFile(inGit, path), shared, false) : shared);
+    }
     if (stored !== undefined && place === undefined) return stored.bytes;
     const [bytes, wasFromGit] = [this.#fromGit(place ?? path), this.known.fromGit.includes(name)];
     if (bytes === undefined) {
@@ -132,6 +147,12 @@ export class GitProject {
 
   /** Call it inside `Checkout.decrypting`. Messages name files by their paths in the repository. */
   options(): LoadOptions {
+    const options = this.#ownOptions();
+    const isOther = this.file !== undefined && !options.files?.includes(this.file);
+    return this.#shared.withDefaults(isOther ? { ...options, files: [this.file] } : options);
+  }
+
+  #ownOptions(): LoadOptions {
     const { directory } = this;
     const readFile = (path: string): string | undefined => {
       const bytes = this.#readBytes(path);
@@ -142,7 +163,7 @@ export class GitProject {
     const kept = this.view.project;
     const inFolder = (names: readonly string[]): string[] => names.map((name) => resolve(directory, name));
     const present = (paths: string[]): string[] => (paths.every((path) => readFile(path) !== undefined) ? paths : []);
-    const envFiles = present(inFolder(kept.envFiles));
+    const envFiles = present(inFolder(kept.envFiles.filter((name) => name !== DEFAULTS_FILE)));
     const inGit = (envFiles.length > 0 ? envFiles : inFolder(['.env']))
       .filter((path) => isWithin(path, this.#checkout.root))
       .flatMap((path) => namesIn(this.#fromGit(path)?.toString() ?? '') ?? []);

@@ -1,7 +1,7 @@
 import type { ErrorCode } from '#model/errors.ts';
 import type { DeployRequest } from '#features/applications/compose/schemas.ts';
 import type { Comparison } from '../core/verdict.ts';
-import type { Choices, Deployed, FoundStack } from '../model.ts';
+import type { Choices, Deployed, Environment, FoundStack } from '../model.ts';
 
 // What the master's agent asks of its runner process, one request at a time.
 
@@ -13,18 +13,33 @@ export interface Source {
   /** The commit's files are written here. A stack at the top of the repository is named after this directory. */
   readonly root: string;
   readonly sopsKey?: string | undefined;
+  readonly environment?: Environment;
 }
 
 export interface KnownStack {
   readonly stack: string;
   readonly path: string;
+  readonly sharedName?: string | undefined;
   /** Its files and binds that have come from git before. */
   readonly fromGit: readonly string[];
   readonly formerDirectory?: string | undefined;
 }
 
+export interface OtherStacks {
+  /** The stacks that follow other repositories. */
+  readonly foreign: readonly string[];
+  /** The cluster's stacks, each with the paths of the Compose files that deployed it. */
+  readonly deployed: readonly { readonly name: string; readonly source: string }[];
+}
+
 export interface Requests {
-  scan: { source: Source; patterns: readonly string[]; known: readonly KnownStack[] };
+  /** `cluster` is absent until all machines can store a stack whose name repeats. */
+  scan: {
+    source: Source;
+    patterns: readonly string[];
+    known: readonly KnownStack[];
+    cluster?: OtherStacks | undefined;
+  };
   /** `isUpgraded`: the cluster supports `DELIVERY_VERSION`. */
   compare: {
     source: Source;

@@ -1,69 +1,114 @@
-import { basename, dirname, matchesGlob } from 'node:path';
+import { readFileSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import { mayPass } from '../errors.ts';
 import { type FoundStack, fitted, GIT_LIMITS } from '../model.ts';
-import { Checkout } from './checkout.ts';
+import { finds, isFilePattern, matches } from '../patterns.ts';
+import { Checkout, type Entry } from './checkout.ts';
 import { clientOf, GitProject } from './project.ts';
 import type { Answers, KnownStack, Requests } from './protocol.ts';
+import { assignNames, type Candidate, normalizeName } from './stack-names.ts';
 
 const { findProjectName } = await loadProjectTools();
 
-const matches = (path: string, patterns: readonly string[]): boolean =>
-  patterns.some((pattern) => path === pattern || matchesGlob(path, pattern));
+const hasUsualName = (path: string): boolean => COMPOSE_FILE_NAMES.some((name) => name === basename(path));
+
+/** Other YAML files, such as an application's configuration or an override, are no stacks. Links are not followed here. */
+const looksLikeStack = ({ path, mode }: Entry): boolean =>
+  /(?<!\.override)\.ya?ml$/.test(path) &&
+  mode.startsWith('100') &&
+  /^(\ufeff?(services|include)|\s*\{?\s*"(services|include)")\s*:/m.test(readFileSync(path, 'utf8'));
+
+/** Names a pattern that would find a stack. */
+function adviceFor(checkout: Checkout, folders: readonly string[]): string {
+  const [folder] = folders;
+  const file = folder === undefined ? checkout.entries.find(looksLikeStack) : undefined;
+  const path = folder ?? (file && checkout.nameOf(file.path));
+  if (path === undefined) return ', and neither has any other';
+  const pattern = path === '.' ? path : join(dirname(path), file ? basename(path).replace(/.*\./, '*.') : '*');
+  return `, but ${path} ${file ? 'is' : 'has'} one, which --path '${pattern}' would find`;
+}
 
 /** Without patterns, the repository is one stack if it has a Compose file at its top, and otherwise each folder at its top is one. */
-function findFolders(checkout: Checkout, given: readonly string[]): { folders: string[]; warnings: string[] } {
-  const withFile = checkout.entries.flatMap(({ path }) =>
-    COMPOSE_FILE_NAMES.some((name) => name === basename(path)) ? checkout.nameOf(dirname(path)) : [],
-  );
+function findPaths(checkout: Checkout, given: readonly string[], known: readonly KnownStack[]) {
+  const withFile = checkout.entries.flatMap(({ path }) => (hasUsualName(path) ? checkout.nameOf(dirname(path)) : []));
   const patterns = given.length > 0 ? given : withFile.includes('.') ? ['.'] : ['*'];
-  const folders = [...new Set(withFile)].filter((path) => matches(path, patterns)).sort();
+  const folders = [...new Set(withFile)].filter((path) => patterns.some((pattern) => finds(pattern, path)));
+  const files = checkout.entries.flatMap((entry) => {
+    const path = checkout.nameOf(entry.path);
+    const isMatched = !hasUsualName(path) && patterns.some((one) => isFilePattern(one) && matches(path, one));
+    return isMatched && (known.some((one) => one.path === path) || looksLikeStack(entry)) ? path : [];
+  });
+  const paths = [...folders, ...files].sort();
   const unread = checkout.entries.flatMap(({ path, mode }) =>
-    mode === '160000' && matches(checkout.nameOf(path), patterns)
+    mode === '160000' && patterns.some((pattern) => matches(checkout.nameOf(path), pattern))
       ? `${checkout.nameOf(path)} is a submodule, which is not fetched`
       : [],
   );
-  const example = withFile[0] === undefined ? '' : `, but ${withFile[0]} has one`;
-  const none =
-    folders.length === 0 ? [`no folder that matches ${patterns.join(' or ')} has a Compose file${example}`] : [];
-  return { folders, warnings: [...none, ...unread] };
+  const others = withFile.filter((path) => !paths.includes(path));
+  const none = patterns
+    .filter((pattern) => !paths.some((path) => finds(pattern, path)))
+    .map((pattern) => {
+      const problem = isFilePattern(pattern)
+        ? `no file that matches ${pattern} is a Compose file`
+        : `no folder that matches ${pattern} has a Compose file`;
+      return paths.length > 0 ? problem : problem + adviceFor(checkout, others);
+    });
+  return { paths, warnings: [...none, ...unread] };
 }
 
-/** A folder whose files have mistakes keeps the name that it had, so that its stack does not count as missing. */
-async function nameOf(checkout: Checkout, path: string, known: readonly KnownStack[]): Promise<string> {
+/** A path whose files have mistakes keeps the name that it had, so that its stack does not count as missing. */
+async function candidateAt(checkout: Checkout, path: string, known: readonly KnownStack[]): Promise<Candidate> {
   const project = new GitProject(checkout, { stack: '', path, fromGit: [] });
-  const byFolder = basename(project.directory)
-    .toLowerCase()
-    .replace(/[^a-z0-9_-]|^[_-]+/g, '');
-  return await checkout
-    .decrypting(() => findProjectName(project.options()))
-    .catch(() => known.find((one) => one.path === path)?.stack ?? byFolder);
+  const isFile = project.file !== undefined;
+  const stem = basename(path).replace(/^(docker-)?compose[._-]|([._-](docker-)?compose)?\.ya?ml$/g, '');
+  // The loader names a project after its directory, and a file's stack is named after the file.
+  const directory = isFile ? join(project.directory, stem) : project.directory;
+  const earlier = known.find((one) => one.path === path);
+  const declared = await checkout
+    .decrypting(() => findProjectName({ ...project.options(), ...(isFile && { directory, envFiles: [] }) }))
+    .catch(() => earlier?.sharedName ?? earlier?.stack ?? normalizeName(basename(directory)));
+  return { path, declared, isFile };
 }
+
+const isName = (name: string): boolean => /^[a-z0-9][a-z0-9_-]{0,62}$/.test(name);
 
 /** Finds the stacks of a commit, each with the digest of its inputs. */
-export async function scan({ source, patterns, known }: Requests['scan']): Promise<Answers['scan']> {
+export async function scan({ source, patterns, known, cluster }: Requests['scan']): Promise<Answers['scan']> {
   const [checkout, client] = [await Checkout.create(source), clientOf(source)];
-  const { folders, warnings } = findFolders(checkout, patterns);
+  const { paths, warnings } = findPaths(checkout, patterns, known);
   const isKnown = (path: string): number => Number(known.some((one) => one.path === path));
-  const stacks: FoundStack[] = [];
-  // A stack keeps its folder if a commit adds another with the same name.
-  for (const path of folders.sort((a, b) => isKnown(b) - isKnown(a))) {
-    const stack = await nameOf(checkout, path, known);
+  const candidates: Candidate[] = [];
+  // Known stacks come first, so that the limit never drops one.
+  for (const path of paths.sort((a, b) => isKnown(b) - isKnown(a))) {
+    const candidate = candidates.length < GIT_LIMITS.stacks && (await candidateAt(checkout, path, known));
     const problem =
-      (stacks.length >= GIT_LIMITS.stacks && `a repository may have ${GIT_LIMITS.stacks} stacks`) ||
+      (!candidate && `a repository may have ${GIT_LIMITS.stacks} stacks`) ||
       (Buffer.byteLength(path) > GIT_LIMITS.pathLength && `its path is longer than ${GIT_LIMITS.pathLength} bytes`) ||
-      (!/^[a-z0-9][a-z0-9_-]{0,62}$/.test(stack) && 'its Compose file needs a name:') ||
-      (stacks.some((one) => one.stack === stack) && `another folder is the stack ${stack}; give it another name:`);
-    if (problem) {
-      warnings.push(`${path} is ignored, since ${problem}`);
+      (candidate && !isName(candidate.declared) && 'its Compose file needs a name:');
+    if (problem) warnings.push(`${path} is ignored, since ${problem}`);
+    else if (candidate) candidates.push(candidate);
+  }
+  const names = assignNames(candidates, {
+    repository: basename(checkout.root),
+    known,
+    foreign: [],
+    deployed: [],
+    ...cluster,
+  });
+  const stacks: FoundStack[] = [];
+  for (const { path, declared } of candidates) {
+    const stack = names.get(path);
+    if (stack === undefined || (stack !== declared && cluster === undefined)) {
+      warnings.push(`${path} is ignored, since another folder is the stack ${declared}; give it another name:`);
       continue;
     }
     const earlier = known.find((one) => one.stack === stack);
     const project = await GitProject.open(client, checkout, { fromGit: [], ...earlier, stack, path });
     // The comparison reports a mistake. The digest then covers the files that were read up to it.
     await project.load(client).catch((error: unknown) => (mayPass(error) ? Promise.reject(error) : undefined));
-    stacks.push({ stack, path, digest: project.digest() });
+    stacks.push({ stack, path, digest: project.digest(), ...(stack !== declared && { sharedName: declared }) });
   }
   return { stacks, warnings: warnings.slice(0, GIT_LIMITS.questions).map((text) => fitted(text.slice(0, 512))) };
 }

@@ -39,9 +39,10 @@ export interface Round extends Dependencies {
 type Found = Answers['compare'];
 type Verdict = Omit<Parameters<typeof recordVerdict.create>[1], 'stack' | 'stamp'>;
 
-export const knownStack = (stack: string, { path, deployed, attempt }: Link): KnownStack => ({
+export const knownStack = (stack: string, { path, sharedName, deployed, attempt }: Link): KnownStack => ({
   stack,
   path,
+  sharedName,
   fromGit: (deployed ?? attempt?.after)?.paths ?? [],
   formerDirectory: (deployed ?? attempt?.after)?.formerDirectory,
 });

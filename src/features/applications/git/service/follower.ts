@@ -2,13 +2,26 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { nodeName } from '#services/api/views.ts';
+import type { ClusterState } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode } from '#model/errors.ts';
+import { stacks } from '#features/applications/compose/model.ts';
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
-import { isDown, isRetryDue, linksOf, needsComparison } from '../core/link-state.ts';
+import { hasServices, isDown, isRetryDue, linksOf, needsComparison } from '../core/link-state.ts';
 import { recordPoll } from '../core/repositories.ts';
 import { openCredentials } from '../credentials.ts';
 import { describeError } from '../errors.ts';
-import { type FetchState, fetchStates, fitted, type Link, links, type Repository, repositories } from '../model.ts';
+import {
+  type FetchState,
+  fetchStates,
+  fitted,
+  GRANTS_VERSION,
+  type Link,
+  links,
+  type Repository,
+  repositories,
+} from '../model.ts';
+import type { OtherStacks } from '../runner/protocol.ts';
 import { Clone } from './clone.ts';
 import { type Dependencies, deployStack, knownStack, whyNotNow } from './deploy-stack.ts';
 import { Runner } from './runner.ts';
@@ -21,6 +34,16 @@ export interface Paths {
   readonly socket: string;
   /** Each repository has a directory in it. */
   readonly clones: string;
+}
+
+function otherStacks(state: ClusterState, repository: string): OtherStacks | undefined {
+  if (!clusterSupports(state, GRANTS_VERSION)) return undefined;
+  return {
+    foreign: [...links.all(state)].flatMap(([stack, link]) => (link.repository === repository ? [] : stack)),
+    deployed: [...stacks.all(state)].flatMap(([name, { source }]) =>
+      hasServices(state, name) ? { name, source } : [],
+    ),
+  };
 }
 
 /** Follows one repository while this peer is the master. All progress is in the records, so a new master only polls again. */
@@ -117,16 +140,22 @@ export class Follower {
         await record(outcome);
       return !isDue;
     }
+    const { sopsKey, variables = {}, envFiles = {} } = credentials;
     const work = join(clone.directory, 'work');
     const source = {
       ...{ socket: this.#paths.socket, gitDir: clone.gitDir, commit: head.commit.id },
-      ...{ root: join(work, this.#name), sopsKey: credentials.sopsKey },
+      ...{ root: join(work, this.#name), sopsKey, environment: { variables, envFiles } },
     };
     try {
       expectOk(await api.driver.readCurrent(), `repository ${this.#name}`);
       const known = linksOf(api.driver.peer.state(), this.#name).map(([stack, link]) => knownStack(stack, link));
       const found = await this.#runner
-        .ask('scan', { source, patterns: repository.paths, known })
+        .ask('scan', {
+          source,
+          patterns: repository.paths,
+          known,
+          cluster: otherStacks(api.driver.peer.state(), this.#name),
+        })
         .catch(async (cause: unknown) => {
           signal.throwIfAborted();
           // A power cut may have damaged the clone.

@@ -10,7 +10,16 @@ import { approve, importLink, setPolicy, unlink } from '../core/links.ts';
 import { putRepository, removeRepository, requestPoll } from '../core/repositories.ts';
 import { viewLink, viewLinkInDetail } from '../core/views.ts';
 import { openDifference } from '../credentials.ts';
-import { fetchStates, GIT_VERSION, Link, links, Policy, RepositoryName, repositories } from '../model.ts';
+import {
+  fetchStates,
+  GIT_VERSION,
+  GRANTS_VERSION,
+  Link,
+  links,
+  Policy,
+  RepositoryName,
+  repositories,
+} from '../model.ts';
 import { Approval, GitView, LinkDetail, NewRepository, RepositoryChange, RepositoryView } from '../schemas.ts';
 import { checkPolicy, failedAddition, viewRepository, withChange } from './settings.ts';
 
@@ -36,6 +45,7 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
   async function put(name: string, change: RepositoryChange, isNew: boolean): Promise<RepositoryView> {
     const what = `repository ${name}`;
     await current(what);
+    if (change.variables ?? change.envFiles) expectVersion(api, GRANTS_VERSION, "a repository's variables");
     const before = isNew ? failedAddition(state(), name) : findRepository(name);
     const replaces = before && fetchStates.get(state(), name)?.version;
     const repository = await withChange(api, name, before, change);
@@ -44,7 +54,7 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
       what,
       putRepository.create(metaOf(api), { repository, ...(replaces !== undefined && { replaces }) }),
     );
-    return viewRepository(state(), repository);
+    return viewRepository(state(), api.dataKeys, repository);
   }
 
   app.get(
@@ -53,7 +63,9 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
     (): GitView => {
       const byName = <T>(table: ReadonlyMap<string, T>) => [...table].sort(([a], [b]) => a.localeCompare(b));
       return {
-        repositories: byName(repositories.all(state())).map(([, repository]) => viewRepository(state(), repository)),
+        repositories: byName(repositories.all(state())).map(([, repository]) =>
+          viewRepository(state(), api.dataKeys, repository),
+        ),
         items: byName(links.all(state())).map(([stack, link]) => viewLink(state(), stack, link)),
       };
     },

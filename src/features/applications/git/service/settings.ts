@@ -13,6 +13,7 @@ import { INSTALL_HINT } from '../git-program.ts';
 import { fetchStates, POLL, type Policy, type Repository, repositories } from '../model.ts';
 import type { RepositoryChange, RepositoryView } from '../schemas.ts';
 import { protocolOf } from '../url.ts';
+import { withEnvironment } from './environment.ts';
 
 // Checks a repository's settings, and turns them into its record and back.
 
@@ -94,7 +95,8 @@ export async function withChange(
   before: Repository | undefined,
   change: RepositoryChange,
 ): Promise<Repository> {
-  const { sshKey: givenKey, token, sopsKey, newKey, hostKey: givenHostKey, policy = {}, paths, ...settings } = change;
+  const { sshKey: givenKey, token, sopsKey, newKey, hostKey: givenHostKey, policy = {}, paths, ...rest } = change;
+  const { variables: _variables, envFiles: _envFiles, ...settings } = rest;
   const url = change.url ?? before?.url ?? '';
   const isSsh = protocolOf(url) === 'ssh';
   checkFields(change);
@@ -117,6 +119,7 @@ export async function withChange(
   const nextToken = token ?? (isSameServer ? keptToken : undefined);
   const secrets = {
     ...credentials,
+    ...withEnvironment(credentials, change),
     ...(pair && { sshKey: pair.sshKey }),
     ...(nextToken && { token: nextToken }),
     ...(sopsKey && { sopsKey }),
@@ -136,13 +139,20 @@ function fingerprintOf(key: string): string {
   return `SHA256:${digest.digest('base64').replace(/=+$/, '')}`;
 }
 
-export function viewRepository(state: ClusterState, repository: Repository): RepositoryView {
+export function viewRepository(
+  state: ClusterState,
+  keys: ApiContext['dataKeys'],
+  repository: Repository,
+): RepositoryView {
   const { name, url, ref, paths, pollMs, policy, publicKey, hostKey } = repository;
+  const { variables, envFiles } = openCredentials(keys, repository);
   const { head, error, warnings = [], requested = 0, served = 0 } = fetchStates.get(state, name) ?? {};
   return {
     ...{ name, url, ref, paths, pollMs, policy, warnings, isPolling: requested > served },
     ...(publicKey !== undefined && { publicKey }),
     ...(hostKey !== undefined && { hostFingerprint: fingerprintOf(hostKey) }),
+    ...(variables && { variables: Object.keys(variables) }),
+    ...(envFiles && { envFiles: Object.keys(envFiles) }),
     ...(head && { commit: head.commit }),
     ...(error && { error: error.message }),
   };
