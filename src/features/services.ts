@@ -168,7 +168,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   all.push(jobFiles, offsite, createFileService(ctx, blobs, offsite.reader, backup), createLiveRestoreService(blobs));
   all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers), createUpgradeService(ctx, blobs));
   all.push(
-    createAdoptService({ ...ctx, budget: backup.budget }, replication, blobs, images),
+    createAdoptService({ ...ctx, budget: backup.budget }, replication, blobs, images, mounts),
     createPowerService(ctx, {
       isSaved: backup.isSaved,
       copyImage: ({ image, on }, signal) => images.operations.bring(image, on, () => {}, signal),

@@ -18,6 +18,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
+import type { MountService } from '#features/data/project-volumes/service.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
 import { ejectRoutes } from './eject/routes.ts';
@@ -39,6 +40,7 @@ export function createAdoptService(
   replication: ReplicationService,
   blobs: BlobService,
   images: ImageService,
+  { seedManifest }: MountService,
 ): FeatureService {
   const addEjectRoutes = ejectRoutes(ctx, replication, blobs, images);
   const holdersOf = (stack: string, signal: AbortSignal): Promise<Holders> =>
@@ -59,7 +61,7 @@ export function createAdoptService(
     if (![...adoptions.all(peer.state()).values()].some(isFromHere)) return undefined;
     originals ??= Promise.all([import('./originals/watch.ts'), import('./docker/inventory.ts')]).then(
       ([{ OriginalsWatch }, { listContainers }]) =>
-        new OriginalsWatch({ ...ctx, self: peer.self, state: () => peer.state(), listContainers }),
+        new OriginalsWatch({ ...ctx, self: peer.self, state: () => peer.state(), listContainers, seedManifest }),
     );
     return await originals;
   };

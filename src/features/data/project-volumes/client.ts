@@ -35,7 +35,7 @@ export {
   isCopiedIn,
   isLiveFolder,
 } from './host-files.ts';
-export { bytesIn } from './manifest.ts';
+export { bytesIn, isInManifest } from './manifest.ts';
 export { copyMetadata } from './metadata.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';

@@ -55,6 +55,16 @@ export async function checksumsOf(
   return checker.Check(stored) ? new Map(stored) : undefined;
 }
 
+/** Undefined if the cluster does not have the seed, or its manifest. */
+export async function seedManifest(
+  ctx: MountContext,
+  seed: string,
+  signal: AbortSignal,
+): Promise<Manifest | undefined> {
+  const snapshot = newestOf(ctx, seed);
+  return snapshot && (await checksumsOf(ctx, snapshot, signal));
+}
+
 /** The base of the merge of `seed`: what was delivered before or, for an adopted folder without a delivery, its `baseSeed`. */
 export async function mergeBase(
   ctx: MountContext,
@@ -62,6 +72,6 @@ export async function mergeBase(
   state: VolumeState,
   signal: AbortSignal,
 ): Promise<Manifest> {
-  const base = state.seed === '' && isAdoptedSeed(seed) ? newestOf(ctx, baseSeed(project, volume)) : undefined;
-  return (base && (await checksumsOf(ctx, base, signal))) ?? new Map(state.delivered);
+  const isFirst = state.seed === '' && isAdoptedSeed(seed);
+  return new Map(isFirst ? await seedManifest(ctx, baseSeed(project, volume), signal) : state.delivered);
 }

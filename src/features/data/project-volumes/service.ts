@@ -11,6 +11,7 @@ import type { MountContext } from './context.ts';
 import type { BackupService } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
+import { seedManifest } from './seed-files.ts';
 import { seedVolumes } from './seeding.ts';
 import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts, stageSelection } from './stored-volumes.ts';
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
@@ -45,6 +46,7 @@ export interface MountService extends FeatureService {
   readonly dataHooks: DataHooks;
   readonly transfers: VolumeTransfers;
   readonly replaceParts: WithoutContext<typeof replaceParts>;
+  readonly seedManifest: WithoutContext<typeof seedManifest>;
 }
 
 export function createMountService(
@@ -87,6 +89,7 @@ export function createMountService(
       build: buildTransfer.bind(null, ctx),
     },
     replaceParts: replaceParts.bind(null, ctx),
+    seedManifest: seedManifest.bind(null, ctx),
     routes: (app, api) => {
       projectRoutes(app, ctx, api);
       uploadRoutes(app, ctx);

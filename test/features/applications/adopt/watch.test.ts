@@ -8,6 +8,8 @@ import { readOriginals, writeOriginals } from '#features/applications/adopt/orig
 import { ReadingBudget } from '#core/backup/reading-budget.ts';
 import { OriginalsWatch } from '#features/applications/adopt/originals/watch.ts';
 import { prepareMounts } from '#features/data/project-volumes/client.ts';
+import { baseSeed } from '#features/data/project-volumes/document.ts';
+import { directoryTree, readManifest } from '#features/data/project-volumes/manifest.ts';
 import { composeLabels } from '#test/fixtures/docker-project.ts';
 
 const NEVER = new AbortController().signal;
@@ -49,6 +51,7 @@ async function adopted() {
       budget: new ReadingBudget(),
       state: () => ({ cluster, tasks, dataSets: new Map() }),
       listContainers: async () => containers,
+      seedManifest: () => readManifest(directoryTree(join(dir, 'in-git')), 'seed'),
     },
     clock: { mono: () => laterMs, wall: () => Date.now() + laterMs },
   } as never);
@@ -60,6 +63,17 @@ async function adopted() {
   const changes = async () => (await watch.changes('shop', true, NEVER)).items;
   return { dir, tasks, cluster, write, containers, record, watch, after, changes };
 }
+
+it('does not report the edits of an adopted folder that git has delivered', async () => {
+  const { dir, tasks, write, after, changes } = await adopted();
+  for (const name of ['data/added', 'in-git/added', 'in-git/deep']) fs.mkdirSync(join(dir, name), { recursive: true });
+  for (const name of ['data/deep/a', 'data/added/b', 'in-git/deep/a', 'in-git/added/b']) write(name);
+  expect(await after(0)).toMatchObject({ stacks: ['shop'] });
+  Object.assign(tasks.get('t')?.spec.volumes[0] ?? {}, { seed: baseSeed('shop', 'v') });
+  expect(await after(0)).toBe('healthy');
+  write('data/deep/a', 'not pushed');
+  expect(await changes()).toMatchObject([{ path: join(dir, 'data/deep/a'), remedy: expect.stringContaining(' cp ') }]);
+});
 
 it('reports an old container that runs, until the stack is ejected', async () => {
   const { cluster, containers, record, watch } = await adopted();

@@ -586,6 +586,7 @@ describe('the verdict', () => {
   test.each<[string, Partial<Comparison>]>([
     ['it was edited outside git (revision 2)', { isDrifted: true }],
     ['its files in conf.d have changed', { after: { ...after, undelivered: [{ name: 'conf.d', digest: digest(5) }] } }],
+    ['git no longer has app.yml', { fileQuestions: ['git no longer has app.yml'] }],
     ['neither git nor the cluster sets KEY', { questions: ['neither git nor the cluster sets KEY'] }],
     ['Docker has this project on n1, n2', { underDocker: ['n1', 'n2'] }],
     ['a volume moves, so it would be deployed as by up', { irreversible: 'a volume moves' }],

@@ -17,8 +17,15 @@ import { type BudgetContext, stepIfDue } from '#services/background-checks.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { mayHangAt } from '#features/applications/host-access/client.ts';
 import { isPartOfDatabase } from '#features/data/live-folders/client.ts';
-import { changesSince, type FileChange, isCopiedIn, isSeedOf } from '#features/data/project-volumes/client.ts';
+import {
+  changesSince,
+  type FileChange,
+  isCopiedIn,
+  isInManifest,
+  isSeedOf,
+} from '#features/data/project-volumes/client.ts';
 import { isAdoptedSeed } from '#features/data/project-volumes/document.ts';
+import type { MountService } from '#features/data/project-volumes/service.ts';
 import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { ChangeList, OriginalsList } from '../schemas.ts';
@@ -38,7 +45,7 @@ const WAIT_MS = 2000;
 const EDIT_GRACE_MS = 60_000;
 const LIMITS = { quickEntries: 2000, listed: 1000, copiedIn: 1000 };
 
-export interface WatchDeps extends BudgetContext {
+export interface WatchDeps extends BudgetContext, Pick<MountService, 'seedManifest'> {
   readonly dataDir: string;
   readonly self: NodeId;
   state(): ClusterState;
@@ -54,6 +61,8 @@ interface Folder extends Readonly<Originals['paths'][number]> {
   readonly copiedIn: NonNullable<Originals['copiedIn']>;
   /** The folder has a seed if `up` delivers its files. */
   readonly seed: string | undefined;
+  /** The files that git has delivered to its volume. */
+  readonly gitSeed: string | undefined;
 }
 
 interface Scan {
@@ -191,8 +200,8 @@ export class OriginalsWatch {
       ({ stack, specs, at, isEjected, originals: { paths, copiedAt = at, seenAt = 0, copiedIn = [] } }) =>
         paths.flatMap((original) => {
           const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
-          // Git delivers to an adopted folder, but nothing reads its original.
-          const seed = mounts.find((one) => one.seed && !isAdoptedSeed(one.seed))?.seed;
+          const present = mounts.find((one) => one.seed)?.seed;
+          const [seed, gitSeed] = isAdoptedSeed(present) ? [undefined, present] : [present, undefined];
           const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
           return mounts.length === 0 && !isEjected
             ? []
@@ -202,6 +211,7 @@ export class OriginalsWatch {
                 specs,
                 isEjected,
                 seed,
+                gitSeed,
                 copiedAt,
                 copiedIn,
                 sinceMs: Math.max(copiedAt, seenAt, deliveredAt),
@@ -215,7 +225,10 @@ export class OriginalsWatch {
     const mounts = readMounts();
     for (const folder of folders) {
       const top = mayHangAt(folder.path, mounts) ? undefined : await stat(folder.path).catch(() => undefined);
-      const [key, last] = [`${folder.sinceMs} ${folder.seed} ${top?.ctimeMs}`, this.#scans.get(folder.path)];
+      const [key, last] = [
+        `${folder.sinceMs} ${folder.seed ?? folder.gitSeed} ${top?.ctimeMs}`,
+        this.#scans.get(folder.path),
+      ];
       if (last?.key === key && clock.mono() < last.dueAt) continue;
       await stepIfDue(this.#deps, `originals ${folder.path}`, async () => {
         const walk = { examined: 0, limit: Infinity, signal: this.#closing.signal };
@@ -230,11 +243,20 @@ export class OriginalsWatch {
     }
   }
 
-  async #find({ path, sinceMs, seed, copiedIn }: Folder, walk: Parameters<typeof changesSince>[2], max: number) {
+  async #find(
+    { path, sinceMs, seed, gitSeed, copiedIn }: Folder,
+    walk: Parameters<typeof changesSince>[2],
+    max: number,
+  ) {
     const found: FileChange[] = [];
     let lastAt = 0;
+    // The folder may be in the owner's clone, whose edits reach the services through git.
+    const fromGit = gitSeed && (await this.#deps.seedManifest(gitSeed, this.#closing.signal).catch(() => undefined));
     for await (const change of changesSince(path, sinceMs, walk)) {
       if (isCopiedIn(change, copiedIn)) continue;
+      const name = posix.relative(path, change.path);
+      if (fromGit && change.kind !== 'entries' && (await isInManifest(fromGit, path, name).catch(() => false)))
+        continue;
       lastAt = Math.max(lastAt, change.at);
       if (found.length < max && !found.some((one) => one.path === change.path)) found.push(change);
       if (found.length === max && seed === undefined) break;
