@@ -48,10 +48,34 @@ export type FreeSpace = Static<typeof FreeSpace>;
 export const RoomQuestion = Type.Object({ set: DataSetIdSchema, bytes: Whole() });
 export type RoomQuestion = Static<typeof RoomQuestion>;
 
+/** If more files differ, the restore reads all that was compared once more, while the task is stopped. */
+export const MAX_DIFFERING = 1000;
+export const LISTED_DIFFERING = 100;
+
+export const ComparisonQuestion = Type.Object({
+  set: DataSetIdSchema,
+  /** As a backup names them. Without it, all of the data. */
+  paths: Type.Optional(Type.Array(Type.String())),
+});
+export type ComparisonQuestion = Static<typeof ComparisonQuestion>;
+
+export const Comparison = Type.Object({
+  count: Type.Integer({ description: 'the files that look unchanged, but differ from their backup or cannot be read' }),
+  paths: Type.Array(Type.String(), { description: `the first ${LISTED_DIFFERING} of them` }),
+  readBytes: Type.Number(),
+});
+export type Comparison = Static<typeof Comparison>;
+export const NO_DIFFERENCE: Comparison = { count: 0, paths: [], readBytes: 0 };
+
 export const RestoreCost = Type.Object({
   inPlace: Type.Boolean({ description: 'only the difference is written; otherwise all of the data is' }),
   reason: Type.String({ description: 'why it is not restored in place; otherwise empty' }),
   writeBytes: Type.Number(),
   downtimeMs: Type.Union([Type.Number({ description: 'expected; null if the task does not run' }), Type.Null()]),
+  unreadBytes: Type.Optional(
+    Type.Number({
+      description: 'the size of the present data, if files that look unchanged are kept without being read',
+    }),
+  ),
 });
 export type RestoreCost = Static<typeof RestoreCost>;

@@ -89,6 +89,11 @@ export interface DataTrees {
    * the snapshot that are not in `parts` are skipped. Nothing else may write there meanwhile.
    */
   repair(root: ChunkId, parts: readonly DataPart[], options: RepairOptions, signal: AbortSignal): Promise<RepairResult>;
+  /**
+   * Reads files from the disk and compares them with a snapshot. One that cannot be read differs. Without `written`, a file whose
+   * size or modification time has changed is skipped, so the directories may be in use.
+   */
+  checkFiles(request: FileCheckRequest, signal: AbortSignal): Promise<FileCheckResult>;
   /** Compares a snapshot with directories that may be in use, skipping entries that changed after it. Uses no cache. */
   compareLive(request: LiveRequest, signal: AbortSignal): Promise<LiveFindings>;
   close(): Promise<void>;
@@ -163,6 +168,27 @@ export interface RepairResult {
   readonly bytes: number;
   /** Spent reading the pieces of large files from the disk, summed over the threads. */
   readonly readMs: number;
+}
+
+export interface FileCheckRequest {
+  readonly root: ChunkId;
+  readonly parts: readonly DataPart[];
+  /** Files, directories or whole parts, named as in TreeFile. */
+  readonly paths: readonly string[];
+  /** Rewrites the files that differ. Nothing else may write there meanwhile. */
+  readonly repairs?: boolean;
+  /** The directories were just updated from `from`. So much of that difference is read too. */
+  readonly written?: { readonly from: ChunkId; readonly maxBytes: number };
+  /** Gives the stored form of a chunk that is not on this machine. */
+  readonly fetch: (id: ChunkId) => Promise<Uint8Array>;
+}
+
+export interface FileCheckResult {
+  /** The files that differ and were not repaired, and the first `MAX_DIFFERING` of them. */
+  readonly count: number;
+  readonly paths: readonly string[];
+  readonly repaired: number;
+  readonly readBytes: number;
 }
 
 export interface LiveRequest {

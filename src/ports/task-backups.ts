@@ -1,6 +1,13 @@
 import type { ChunkId, DataSetId } from '#model/backups.ts';
 import type { NodeId, WallMs } from '#model/ids.ts';
-import type { FreeSpace, RestoreNeeds, RestoreQuestion, RoomQuestion } from '#model/restore-needs.ts';
+import type {
+  Comparison,
+  ComparisonQuestion,
+  FreeSpace,
+  RestoreNeeds,
+  RestoreQuestion,
+  RoomQuestion,
+} from '#model/restore-needs.ts';
 
 /** Of a backup that takes long. */
 export interface BackupProgress {
@@ -51,6 +58,8 @@ export interface TaskBackups {
   backUpAhead(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   /** What a restore would write on that machine. */
   measureRestore(question: RestoreQuestion, on: NodeId, signal: AbortSignal): Promise<RestoreNeeds>;
+  /** Reads the slot's files there, and notes those that differ from their backup for the next restore. Needs records version 14. */
+  comparePresent(question: ComparisonQuestion, on: NodeId, signal: AbortSignal): Promise<Comparison>;
   freeSpace(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<FreeSpace>;
   /** Like `freeSpace`, after things have given way on that machine for so many bytes. A release before 0.8.0 refuses it. */
   makeRoom(question: RoomQuestion, on: NodeId, signal: AbortSignal): Promise<FreeSpace>;

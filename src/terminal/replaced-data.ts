@@ -1,14 +1,16 @@
 import type { ApiClient } from '#client/api-client.ts';
+import { queryString } from '#client/query-string.ts';
 import { untilStartedOnData } from '#client/wait-for-data.ts';
 import { getWithRetry } from '#client/wait.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
-import { describeCost } from '#model/restore-cost-text.ts';
+import { describeCost, describeUnread } from '#model/restore-cost-text.ts';
 import type { RestoreCost } from '#model/restore-needs.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import { note, print, printWarnings, shortId } from './output.ts';
+import { verifyPresent } from './verify-option.ts';
 
 /** A stack with all of its data sets. */
 type Stack = { readonly name: string; readonly sets: readonly string[] };
@@ -34,6 +36,8 @@ export interface RestoreOptions {
   readonly yes?: boolean | undefined;
   /** Stop after the plan. */
   readonly dryRun?: boolean | undefined;
+  /** Read all present files first, whatever their size. */
+  readonly verify?: boolean | undefined;
   /**
    * Called as soon as the data is switched, before the tasks have started on it. By default `printReplaced`. Returns the line that
    * must end the output, if there is one.
@@ -41,17 +45,32 @@ export interface RestoreOptions {
   readonly report?: (replaced: ReplacedData, stack?: Stack) => string | undefined;
 }
 
-/** Says nothing if a cost is unknown, as to a peer of an earlier release. The restore itself reports any obstacle. */
+/** Without an id, of the newest backup. Empty if a cost is unknown, as to a peer of an earlier release. The restore itself reports any obstacle. */
+export const costsOf = (
+  client: ApiClient,
+  backups: readonly { readonly set: string; readonly id?: string }[],
+): Promise<RestoreCost[]> =>
+  Promise.all(
+    backups.map(({ set, id }) =>
+      client.get<RestoreCost>(`/v1/volumes/${encodeURIComponent(set)}/restore-cost${queryString({ backup: id })}`),
+    ),
+  ).catch(() => []);
+
+export function noteUnread(costs: readonly RestoreCost[]): void {
+  const unread = describeUnread(costs);
+  if (unread !== undefined) note(`${unread} Add --verify to read them first, while the task still runs.`);
+}
+
+/** With `verify`, the present files are read first. */
 export async function noteCost(
   client: ApiClient,
   backups: readonly { readonly set: string; readonly id: string }[],
+  verify = false,
 ): Promise<void> {
-  const costs = await Promise.all(
-    backups.map(({ set, id }) =>
-      client.get<RestoreCost>(`/v1/volumes/${encodeURIComponent(set)}/restore-cost?backup=${id}`),
-    ),
-  ).catch(() => []);
+  if (verify) await verifyPresent(client, backups);
+  const costs = await costsOf(client, backups);
   if (costs.length > 0) note(escapeLine(describeCost(costs)));
+  if (!verify) noteUnread(costs);
 }
 
 /** After a warning, the kept data may lack the last writes. */

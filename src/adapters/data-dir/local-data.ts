@@ -36,6 +36,7 @@ const Stamp = Type.Object({
   sequence: Type.Optional(Type.Integer({ minimum: 0 })),
   unflushed: Type.Optional(Type.Literal(true)),
   updatingTo: Type.Optional(Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 }))),
+  differing: Type.Optional(Type.Array(Type.String())),
   left: Type.Optional(
     Type.Object({
       root: Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 })),

@@ -48,6 +48,8 @@ export interface LocalStamp extends DataStamp {
   readonly unflushed?: true;
   /** With `partial`: the files are being changed from `root` to this backup, and only those that differ between the two can be wrong. */
   readonly updatingTo?: ChunkId;
+  /** Paths, as a backup names them, whose content differed from `root` although their times did not. A restore repairs them. */
+  readonly differing?: readonly string[];
   /**
    * The replica of `generation` left its replicated volume in order. `root` has all that it wrote before `sinceMs`, and the times of
    * its later writes are on disk. Void unless both equal the stamp's, because other code copies this field with the rest.

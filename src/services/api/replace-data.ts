@@ -18,6 +18,7 @@ import type { RestoreTarget } from '#model/restore-needs.ts';
 import { whySharedVolumesAreBusy } from '#model/shared-volumes.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, retrying, settleAll } from './context.ts';
 import { saveLastWrites } from './last-writes.ts';
+import { compareIfCheap } from './present-data.ts';
 import { prepareRestore } from './restore-plan.ts';
 import type { ReplacedData } from './schemas-data.ts';
 import { untilGone } from './stop-task.ts';
@@ -105,6 +106,8 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
       await propose(beginReplacement.create(metaOf(ctx), { ...body, ...(isGuarded && { kind }), ...keeps }));
     }
     await replacement.ahead?.(targets);
+    const compared = readsData || replacement.isDown ? [] : targets;
+    const unread = (await settleAll(compared.map(({ set }) => compareIfCheap(ctx, set)))).flat();
     for (const set of sets)
       await prepareRestore(
         ctx,
@@ -142,6 +145,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
       const [former, backup] = [before[i], newestOf(set)];
       return backup === undefined ? [] : { set, backup, ...(former !== undefined && former !== backup && { former }) };
     });
+    warnings.push(...unread);
     if (kind === 'restore') warnings.push(...sets.flatMap((set) => ctx.views.dataWarnings(set)));
     return { items, ...(warnings.length > 0 && { warnings }) };
   } finally {

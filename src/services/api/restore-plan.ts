@@ -1,8 +1,7 @@
 import { lastStartUp, restoreDowntimeMs } from '#core/backup/recovery-estimate.ts';
 import { diskShortage, roomAtNextMount, roomInNewVolume, type Shortage, shortageIn } from '#core/backup/restore-fit.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { lastHolder } from '#core/state/apply-slots.ts';
-import { activeVolume, IN_PLACE_VERSION, reusableVolume } from '#core/state/replicated-volumes.ts';
+import { IN_PLACE_VERSION } from '#core/state/replicated-volumes.ts';
 import type { TaskSlot } from '#core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -16,6 +15,7 @@ import type { PathPlan } from '#model/snapshot-paths.ts';
 import { isOffsiteOnly, keepsLayer } from '#model/task-spec.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { ApiContext } from './context.ts';
+import { isRunning, presentData, unreadBytesOf } from './present-data.ts';
 import { isThere } from './task-data.ts';
 import { named, nodeName } from './views.ts';
 
@@ -42,13 +42,9 @@ async function spacesOn(ctx: ApiContext, set: DataSetId, nodes: readonly NodeId[
   return new Map((await Promise.allSettled(asked)).flatMap((one) => (one.status === 'fulfilled' ? [one.value] : [])));
 }
 
-async function wayOf(ctx: ApiContext, set: DataSetId, { task, slot }: TaskSlot, backupError: string): Promise<Way> {
-  const { peer } = ctx.driver;
-  const state = peer.state();
-  const volume = activeVolume(state, set) ?? reusableVolume(state, set);
-  const last = slot.state.kind === 'assigned' ? slot.state.node : lastHolder(task, slot);
-  const holders = volume?.inSync.toSorted((a, b) => Number(b === volume.primary) - Number(a === volume.primary));
-  const machines = (holders ?? (last && !task.spec.replication ? [last] : [])).filter(isThere(peer));
+async function wayOf(ctx: ApiContext, set: DataSetId, owner: TaskSlot, backupError: string): Promise<Way> {
+  const { task } = owner;
+  const { volume, machines } = presentData(ctx, set, owner);
   const spaces = await spacesOn(ctx, set, machines);
   const mounted = spaces.get(machines[0] as NodeId)?.volume;
   const obstacles: [boolean, string][] = [
@@ -65,8 +61,6 @@ function measure(ctx: ApiContext, { set, root, holders = [] }: RestoreTarget, wa
   const question: RestoreQuestion = { set, root, holders: [...holders], mode: way.reason === '' ? mode : 'whole' };
   return ctx.data.measureRestore(question, way.machines[0] ?? ctx.self, AbortSignal.timeout(LIMITS.dataWorkMs));
 }
-
-const isRunning = ({ task, slot }: TaskSlot): boolean => task.desired === 'running' && slot.state.kind === 'assigned';
 
 /** Has a running replica's changes read and sent to the holders. Returns why that failed, if its last backup would fail too. */
 async function storeChanges(
@@ -110,7 +104,9 @@ export async function restoreCost(
   const { task, slot } = owner;
   const about = { files, isReplicated: !!task.spec.replication, startUp: lastStartUp(state, task, slot.slot) };
   const downtimeMs = isRunning(owner) ? restoreDowntimeMs(needs, about) : null;
-  return { inPlace: reason === '', reason, writeBytes: needs.writeBytes, downtimeMs };
+  const unreadBytes = reason === '' && typeof change === 'string' ? unreadBytesOf(ctx, set, owner) : 0;
+  const cost = { inPlace: reason === '', reason, writeBytes: needs.writeBytes, downtimeMs };
+  return unreadBytes > 0 ? { ...cost, unreadBytes } : cost;
 }
 
 /** For a plan that changes one path of the newest backup. */

@@ -1,6 +1,7 @@
 import type { ChunkId } from '#model/backups.ts';
+import { isBelow } from '#model/data-paths.ts';
 import type { ChunkLoader } from '#ports/chunks.ts';
-import { compareNames } from './comparing.ts';
+import { compareNames, type FileRows } from './comparing.ts';
 import { PACKED_BYTES } from './contents.ts';
 import { type Entry, entriesOfLeaf, leavesOf, type Piece, piecesOf } from './index-reader.ts';
 import { areEqual } from './reusing.ts';
@@ -123,14 +124,33 @@ class PartIndex {
     for (const rows of this.#loaded.values())
       if (compareNames(rows[0]?.path ?? '', path) <= 0 && compareNames(path, rows.at(-1)?.path ?? '') <= 0)
         return rows.find((entry) => entry.path === path);
+    const at = this.#lastLeaf((first) => compareNames(first, path) <= 0);
+    return this.#leaves.length === 0 ? undefined : this.#leaf(at).find((entry) => entry.path === path);
+  }
+
+  /** The last leaf whose first path is early enough, or else the first leaf. */
+  #lastLeaf(isEarly: (first: string) => boolean): number {
     let [low, high] = [0, this.#leaves.length - 1];
     while (low < high) {
       const middle = Math.ceil((low + high) / 2);
-      const first = this.#firstPaths.get(middle) ?? this.#leaf(middle)[0]?.path ?? '';
-      if (compareNames(first, path) <= 0) low = middle;
+      if (isEarly(this.#firstPaths.get(middle) ?? this.#leaf(middle)[0]?.path ?? '')) low = middle;
       else high = middle - 1;
     }
-    return high < 0 ? undefined : this.#leaf(low).find((entry) => entry.path === path);
+    return low;
+  }
+
+  /** The entries at and below a path. */
+  *entriesAt(top: string): Generator<Entry, void, undefined> {
+    for (let at = this.#lastLeaf((first) => compareNames(first, top) < 0); at < this.#leaves.length; at++)
+      for (const entry of this.#leaf(at)) {
+        if (compareNames(entry.path, top) < 0) continue;
+        if (top !== '' && !isBelow(entry.path, top)) return;
+        if (entry.kind !== 'more') yield entry;
+      }
+  }
+
+  withRows(entry: Entry): FileRows {
+    return { entry, rows: entry.size <= PACKED_BYTES ? [entry] : [...this.#rowsOf(entry)] };
   }
 
   /** Includes those of the file's `more` rows. Throws unless they add up to its size. */

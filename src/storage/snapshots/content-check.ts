@@ -15,6 +15,8 @@ import { dataAfter, dropCache, openFile, readAhead } from './system-calls.ts';
 
 const ZEROS = Buffer.alloc(1024 * 1024);
 
+export type ExpectedContent = Pick<ChunkFiles, 'load' | 'matchesPiece' | 'rememberPiece'>;
+
 /** See `RepairResult`. */
 export interface ContentCounts {
   uncheckedFiles: number;
@@ -39,7 +41,7 @@ export function openUncached(directory: number, { entry }: FileRows): number | u
 }
 
 export class ContentCheck {
-  readonly #chunks: ChunkFiles;
+  readonly #chunks: ExpectedContent;
   readonly #skipLostChunks: boolean;
   readonly #loaded: LoadedChunks;
   readonly #counts: ContentCounts;
@@ -47,7 +49,7 @@ export class ContentCheck {
   readonly #buffer = Buffer.allocUnsafeSlow(Math.max(LIMITS.chunkBytes, ZEROS.length));
   readonly #direct = new DirectReader();
 
-  constructor(chunks: ChunkFiles, skipLostChunks: boolean, counts: ContentCounts, guard: () => void) {
+  constructor(chunks: ExpectedContent, skipLostChunks: boolean, counts: ContentCounts, guard: () => void) {
     this.#chunks = chunks;
     this.#skipLostChunks = skipLostChunks;
     this.#loaded = new LoadedChunks(chunks);

@@ -67,6 +67,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
   const longUpdates = new Pool(workers, LONG_UPDATE_THREADS);
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
   const comparisons = new Pool(workers, 2);
+  /** For the comparisons before a restore, which must not wait for one in the background. */
+  const fileChecks = new Pool(workers, LONG_UPDATE_THREADS);
   /** For listing and reading at the consumer's pace, which must not hold up the other pools. */
   const reader = new SharedThread(workers);
   let isAwaitingDownload = false;
@@ -242,6 +244,12 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       ),
     readAll: (root, signal) =>
       standbys.run(signal, (thread) => flagged(signal, (flag) => thread.call('readAll', { root, flag }, NEVER))),
+    checkFiles: ({ fetch, ...job }, signal) =>
+      withInlet(fetch, (inlet) =>
+        (job.repairs ? longUpdates : fileChecks).run(signal, (thread) =>
+          flagged(signal, (flag) => thread.call('checkFiles', { job, flag, inlet }, NEVER, [inlet.port])),
+        ),
+      ),
     compareLive: ({ fetch, ...request }, signal) => {
       const compare = (inlet?: ChunkInlet) =>
         comparisons.run(signal, (thread) =>

@@ -1,4 +1,4 @@
-import { ftruncateSync } from 'node:fs';
+import { ftruncateSync, readSync } from 'node:fs';
 import { isDiskDamage } from '#model/errors.ts';
 import { printable } from '#model/file-names.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
@@ -35,6 +35,7 @@ import { isKeptXattr } from './tree.ts';
 const STRIPE_BYTES = 16 * 1024 * 1024;
 /** Files that are opened before their comparison, so that the disk reads many small ones at once. */
 const OPEN_AHEAD = 64;
+const BLOCK_BYTES = 4096;
 const isRoot = process.getuid?.() === 0;
 
 export interface IntegrityJob extends Pick<RestoreJob, 'root' | 'parts'> {
@@ -55,7 +56,7 @@ export interface Findings extends ContentCounts {
   mismatch: string;
 }
 
-const hasMtimeOf = (stat: FileStat, entry: Entry): boolean =>
+export const hasMtimeOf = (stat: FileStat, entry: Entry): boolean =>
   stat.mtime === entry.mtime && stat.mtimeNs === entry.mtimeNs;
 const nameOf = (entry: Entry): string => (entry.path === '' ? '.' : entry.name);
 
@@ -280,7 +281,12 @@ export function repair(job: IntegrityJob, damaged: readonly string[], chunks: Ch
   return repaired;
 }
 
-function repairEntry(job: IntegrityJob, file: FileRows, directory: number, contents: ContentCheck): boolean {
+export function repairEntry(
+  job: Pick<IntegrityJob, 'keepEdits'>,
+  file: FileRows,
+  directory: number,
+  contents: ContentCheck,
+): boolean {
   const name = nameOf(file.entry);
   const stat = statAt(directory, name);
   if (stat?.kind !== file.entry.kind) return false;
@@ -309,9 +315,9 @@ function rewrite(file: FileRows, directory: number, { size }: FileStat, contents
     let isChanged = size !== file.entry.size;
     if (isChanged) ftruncateSync(fd, file.entry.size);
     reading = openUncached(directory, file);
-    for (const { offset, length, bytes } of reading === undefined
-      ? []
-      : contents.damagedPieces(file, reading, () => true)) {
+    if (reading === undefined) return isChanged;
+    for (const { offset, length, bytes } of contents.damagedPieces(file, reading, () => true)) {
+      for (const edge of [offset, offset + length - 1]) discardIfUnreadable(reading, fd, edge);
       if (bytes === undefined) punchHole(fd, offset, length);
       else writeAll(fd, bytes, offset);
       isChanged = true;
@@ -320,5 +326,15 @@ function rewrite(file: FileRows, directory: number, { size }: FileStat, contents
   } finally {
     if (reading !== undefined) close(reading);
     close(fd);
+  }
+}
+
+/** A write to a part of a block reads the block first, and would fail. The other pieces in it are unreadable too, and are rewritten. */
+function discardIfUnreadable(reading: number, writing: number, offset: number): void {
+  try {
+    readSync(reading, Buffer.alloc(1), 0, 1, offset);
+  } catch (error) {
+    if (!isDiskDamage(error)) throw error;
+    punchHole(writing, offset - (offset % BLOCK_BYTES), BLOCK_BYTES);
   }
 }

@@ -64,13 +64,27 @@ export class RemoteContent {
   /** Whether a hash proves that `bytes` are that piece of the file. False proves nothing. */
   confirms(bytes: Uint8Array, { chunk, from }: Piece, { size, digestOrTarget }: Entry): boolean {
     if (size <= PACKED_BYTES) return bytes.length === size && Buffer.compare(digestOf(bytes), digestOrTarget) === 0;
+    return from === 0 && this.#isChunk(bytes, chunk);
+  }
+
+  /** As in `ChunkFiles`. A chunk that is not here is recognised by its id. */
+  matchesPiece(id: ChunkId, from: number, bytes: Uint8Array): boolean | undefined {
+    const cached = this.#local.matchesPiece(id, from, bytes);
+    return cached ?? ((from === 0 && !this.#local.exists(id) && this.#isChunk(bytes, id)) || undefined);
+  }
+
+  rememberPiece(id: ChunkId, from: number, bytes: Uint8Array): void {
+    this.#local.rememberPiece(id, from, bytes);
+  }
+
+  #isChunk(bytes: Uint8Array, chunk: ChunkId | undefined): boolean {
     const hasId = (sealing: Sealing): boolean => {
       const stored = sealing.seal(bytes);
       const id = chunkIdOf(hash('sha256', stored, 'buffer'));
       free(stored);
       return id === chunk;
     };
-    return from === 0 && this.#sealings().some(hasId);
+    return this.#sealings().some(hasId);
   }
 
   /** Throws unreachable if no holder supplies the chunk. */

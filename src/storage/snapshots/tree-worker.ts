@@ -4,6 +4,7 @@ import type { ChunkId, DataLoss } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type {
+  FileCheckResult,
   LiveRequest,
   LossRequest,
   TreeChange,
@@ -22,6 +23,7 @@ import { captureTrees } from './capture.ts';
 import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { measureLoss } from './data-loss.ts';
+import { checkFiles, type FileCheckJob } from './file-check.ts';
 import { answerIn, type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
@@ -208,6 +210,11 @@ export class TreeWorkerMethods {
     return repair(job, damaged, this.#chunks, guardOf(flag));
   }
 
+  checkFiles({ job, flag, inlet }: FileCheckCall): FileCheckResult {
+    const content = new RemoteContent(inlet, this.#chunks, this.#dataKeys, guardOf(flag));
+    return prioritized(!job.repairs, () => checkFiles(job, content, guardOf(flag)));
+  }
+
   compareLive({ request, flag, inlet }: ComparisonCall): LiveFindings {
     const remote = inlet && new RemoteContent(inlet, this.#chunks, this.#dataKeys, guardOf(flag));
     return compareLive(request, this.#chunks, pacedGuardOf(flag, request.bytesPerSecond), remote);
@@ -231,6 +238,12 @@ interface ComparisonCall {
   readonly request: LiveRequest;
   readonly flag: Flag;
   readonly inlet?: ChunkInlet | undefined;
+}
+
+interface FileCheckCall {
+  readonly job: FileCheckJob;
+  readonly flag: Flag;
+  readonly inlet: ChunkInlet;
 }
 
 interface UpdateCall {

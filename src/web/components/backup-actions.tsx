@@ -1,4 +1,4 @@
-import { describeCost } from '#model/restore-cost-text.ts';
+import { describeCost, describeUnread } from '#model/restore-cost-text.ts';
 import type { RestoreCost } from '#model/restore-needs.ts';
 import type { RestoreView } from '#services/api/schemas-data.ts';
 import { backupTime } from '../format.ts';
@@ -6,6 +6,7 @@ import { call, v1 } from '../state/api.ts';
 import { useQuery } from '../state/query.ts';
 import { awaitData } from '../state/restored-data.ts';
 import { Action } from './forms.tsx';
+import { VerifyCheck, verifyIfChecked } from './verify-check.tsx';
 
 interface Props {
   backup: { set: string; id: string; at: number; spanMs?: number; kind: string; pinned?: boolean; newest: boolean };
@@ -14,7 +15,16 @@ interface Props {
 
 function Cost({ set, id }: Pick<Props['backup'], 'set' | 'id'>) {
   const { data } = useQuery<RestoreCost>(v1`/volumes/${set}/restore-cost?backup=${id}`, { everyMs: 60_000 });
-  return data ? <p>{describeCost([data])}</p> : null;
+  if (!data) return null;
+  const unread = describeUnread([data]);
+  return (
+    <>
+      <p>
+        {describeCost([data])} {unread}
+      </p>
+      {unread && <VerifyCheck />}
+    </>
+  );
 }
 
 /** Returns all data to a backup, or discards a branch or a manual backup. */
@@ -26,12 +36,12 @@ export function BackupActions({ backup, onDone }: Props) {
       <Action
         label={isBranch ? 'Use this data' : 'Restore'}
         done={isBranch ? 'Branch restored' : 'Backup restored'}
-        run={() =>
-          call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true }).then((done) => {
-            onDone?.(done);
-            return { ...done, outcome: () => awaitData(done.into ?? set) };
-          })
-        }
+        run={async (form) => {
+          await verifyIfChecked(form, [{ set }]);
+          const done = await call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true });
+          onDone?.(done);
+          return { ...done, outcome: () => awaitData(done.into ?? set) };
+        }}
       >
         <p>
           Return all data of {set} to {backupTime(backup)}? A running task restarts. Its current data is kept as a

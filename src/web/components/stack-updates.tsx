@@ -8,6 +8,7 @@ import { useQuery } from '../state/query.ts';
 import { Action, Check, Field, textOf } from './forms.tsx';
 import { Card, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
+import { VerifyCheck, verifyIfChecked } from './verify-check.tsx';
 
 export function StackUpdates({ stack }: { stack: string }) {
   const path = v1`/stacks/${stack}/updates`;
@@ -58,13 +59,18 @@ export function StackUpdates({ stack }: { stack: string }) {
         <Action
           label="Undo update"
           done="Rollback started"
-          run={(form) => send('POST', '/rollback', { withData: form.has('data') })}
+          run={async (form) => {
+            const withData = form.has('data');
+            if (withData) await verifyIfChecked(form, items.find(({ backups }) => backups.length > 0)?.backups ?? []);
+            await send('POST', '/rollback', { withData });
+          }}
         >
           <p>
             Return all services to the images and files from before the latest update? They may not read data that it
             converted.
           </p>
           <Check name="data" label="Also restore the data from before it, and keep newer data as a branch" />
+          <VerifyCheck isOptional />
         </Action>
       )}
     </>

@@ -9,6 +9,7 @@ import { Badge, Card, Facts, StateWithReason } from '../components/layout.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
 import { Replication } from '../components/replication.tsx';
 import { LoadedTable } from '../components/table.tsx';
+import { VerifyCheck, verifyIfChecked } from '../components/verify-check.tsx';
 import { ago, backupTime, bytes, count, dateTime, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useList } from '../state/query.ts';
@@ -98,14 +99,17 @@ export function Revisions({ task: { name } }: { task: TaskView }) {
               <Action
                 label="Roll back"
                 done="Rollback started"
-                run={(form) =>
-                  call('POST', v1`/tasks/${name}/rollback`, { to: one.revision, withData: form.has('data') })
-                }
+                run={async (form) => {
+                  const withData = form.has('data');
+                  if (withData) await verifyIfChecked(form, one.backups);
+                  return await call('POST', v1`/tasks/${name}/rollback`, { to: one.revision, withData });
+                }}
               >
                 <p>
                   Return {name} to revision {one.revision}?
                 </p>
                 {one.backups.length > 0 && <Check name="data" label="Also restore the data it had then" />}
+                {one.backups.length > 0 && <VerifyCheck isOptional />}
               </Action>
             ),
         }}

@@ -6,6 +6,7 @@ import { clientAction, examples, listOptions, whole } from '#terminal/command.ts
 import { confirm } from '#terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '#terminal/output.ts';
 import { awaitData, noteCost, noteUndo } from '#terminal/replaced-data.ts';
+import { verifyOption } from '#terminal/verify-option.ts';
 import { waitForUpdate } from './client.ts';
 import type { RevisionView, RollbackView } from './schemas.ts';
 
@@ -66,6 +67,7 @@ export function historyCommand(program: Command): void {
 interface RollbackOptions {
   readonly to?: number;
   readonly withData?: boolean;
+  readonly verify?: boolean;
   readonly yes?: boolean;
   readonly detach?: boolean;
 }
@@ -76,16 +78,18 @@ export function rollbackCommand(program: Command): void {
     .description('return a task to an earlier revision')
     .option('--to <revision>', 'which one (default: the last that was rolled out completely)', whole(1))
     .option('--with-data', 'also restore its data from before the update; newer data is kept as a branch')
+    .addOption(verifyOption('with --with-data: '))
     .option('-y, --yes', 'do not ask before restoring data')
     .option('-d, --detach', 'do not wait for the rollout');
   command.addHelpText('after', examples('task-org rollback web', 'task-org rollback db --to 3 --with-data'));
-  clientAction(command, async (client, task: string, { to, withData, yes, detach }: RollbackOptions) => {
+  clientAction(command, async (client, task: string, { to, withData, verify, yes, detach }: RollbackOptions) => {
+    if (verify && !withData) throw new TaskOrgError('invalid_input', '--verify needs --with-data');
     if (withData) {
       const earlier = (await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`)).items.slice(0, -1);
       const target = earlier.findLast(({ status, revision }) =>
         to === undefined ? ['completed', 'rolled-back'].includes(status) : revision === to,
       );
-      await noteCost(client, target?.backups ?? []);
+      await noteCost(client, target?.backups ?? [], verify);
       await confirm(`Stop ${task} and restore its data from before the update?`, yes);
     }
     const { revision, changed, items, ...rest } = await client.json<RollbackView>('POST', `${pathOf(task)}/rollback`, {

@@ -16,6 +16,7 @@ import { wholeSeconds } from '#terminal/time-options.ts';
 import type { FileOptions } from './cli/files.ts';
 import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
 import { warnOfChanges } from '#terminal/unapplied-changes.ts';
+import { verifyOption } from '#terminal/verify-option.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 
 const POLL_MS = 300;
@@ -32,6 +33,7 @@ interface Options extends ScheduleOptions, FileOptions {
   readonly status?: boolean;
   readonly rollback?: boolean;
   readonly withData?: boolean;
+  readonly verify?: boolean;
   readonly detach?: boolean;
   readonly format: string;
 }
@@ -51,6 +53,7 @@ function expectCompanions(services: readonly string[], options: Options): void {
     (files && services.length > 0 && '--files is for the whole stack; leave out the names of services') ||
     (schedule === undefined && options.window !== undefined && '--window needs --schedule') ||
     (options.withData && !rollback && '--with-data needs --rollback') ||
+    (options.verify && !options.withData && '--verify needs --rollback --with-data') ||
     (services.length > 0 &&
       (schedule !== undefined || status || rollback) &&
       '--schedule, --status and --rollback are for the whole stack; the label task-org.update=false leaves a service out');
@@ -189,7 +192,7 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   }
   if (withData) {
     const { items } = await client.get<UpdatesView>(path);
-    await noteCost(client, items.find(({ backups }) => backups.length > 0)?.backups ?? []);
+    await noteCost(client, items.find(({ backups }) => backups.length > 0)?.backups ?? [], options.verify);
     await confirm(`Stop ${stack} and restore its data from before the update?`, options.yes);
   }
   const view = await (options.rollback
@@ -234,6 +237,7 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
       new Option('--rollback', 'return all services to the images from before the latest update').conflicts(starting),
     )
     .option('--with-data', 'with --rollback: also restore the data from before it; newer data is kept as a branch')
+    .addOption(verifyOption('with --with-data: '))
     .option('-y, --yes', 'do not ask before restoring data, ending history, or changing a stack from another file')
     .addOption(formatOption('table, or json'))
     .addHelpText(

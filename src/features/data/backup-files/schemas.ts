@@ -1,7 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
 import { Database } from '#model/databases.ts';
-import { RestoreCost } from '#model/restore-needs.ts';
+import { Comparison, LISTED_DIFFERING, RestoreCost } from '#model/restore-needs.ts';
 import {
   Difference,
   FileView,
@@ -61,6 +61,12 @@ export const RestoreRequest = Closed({
         'always (default): running tasks restart. if-needed: not if the restore only adds entries. never: add what is missing and keep the rest, or refuse',
     }),
   ),
+  differing: Type.Optional(
+    Type.Array(Path, {
+      maxItems: LISTED_DIFFERING,
+      description: "the plan's differing.paths, if that lists them all: only these files are then read again",
+    }),
+  ),
   wholeDatabases: Flag('make every database that the restore touches exactly as in the snapshot'),
 });
 export type RestoreRequest = Static<typeof RestoreRequest>;
@@ -112,6 +118,8 @@ export const RestorePlan = Type.Object({
   items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
   restarts: Type.Array(Type.String(), { description: 'the tasks that are stopped meanwhile' }),
   cost: Type.Optional(RestoreCost),
+  differing: Type.Optional(Comparison),
+  unread: Type.Optional(Text('why the present files were not compared by content')),
   isLive: Flag('the entries are added while the tasks run; confirm such a plan with restart: never'),
   kept: Type.Optional(
     Type.Array(Type.String(), {

@@ -1,4 +1,4 @@
-import { describeCost } from '#model/restore-cost-text.ts';
+import { describeCost, describeDiffering } from '#model/restore-cost-text.ts';
 import type { MountPoint, RestorePlan, RestoreRequest } from './schemas.ts';
 
 export { MAX_SELECTED } from './limits.ts';
@@ -25,7 +25,15 @@ export const confirmationOf = (plan: RestorePlan): Partial<RestoreRequest> =>
   plan.isLive
     ? { restart: 'never', delete: false }
     : // A database that is whole now may gain a file before its task has stopped.
-      { restart: 'always', ...(plan.databases?.length && !splitsDatabase(plan) && { wholeDatabases: true }) };
+      {
+        restart: 'always',
+        ...(plan.databases?.length && !splitsDatabase(plan) && { wholeDatabases: true }),
+        ...readAgain(plan),
+      };
+
+/** Saves a second reading of the files that the plan has found intact. */
+export const readAgain = ({ differing }: RestorePlan): Partial<RestoreRequest> =>
+  differing !== undefined && differing.count === differing.paths.length ? { differing: differing.paths } : {};
 
 /** What to say instead of "is back" after a restore without a restart that added fewer entries than `planned`. */
 export function describeKept({ kept = [], counts }: RestorePlan, planned: number): string | undefined {
@@ -43,8 +51,12 @@ export const RESTORE_VERBS = { added: 'add', changed: 'replace', removed: 'delet
 export function describePlan(plan: RestorePlan): string {
   const { added, changed, removed } = plan.counts;
   const nested = plan.nested.map((at) => ` ${at} is another volume, and needs its own restore.`).join('');
-  if (!changesAnything(plan)) return `The present data has this version already.${nested}`;
-  const kept = changed + removed > 0 ? ' The present data is kept as a manual backup.' : '';
+  const { differing } = plan;
+  const unread = plan.unread ? ` Damage on the disk would go unnoticed, because ${plan.unread}.` : '';
+  const present = unread ? 'newest backup' : 'present data';
+  if (!changesAnything(plan)) return `The ${present} has this version already.${unread}${nested}`;
+  const found = differing?.count ? ` ${describeDiffering(differing)}` : '';
+  const kept = changed + removed > (differing?.count ?? 0) ? ' The present data is kept as a manual backup.' : '';
   const restart =
     plan.restarts.length > 0
       ? ` It stops and restarts ${plan.restarts.join(', ')}.`
@@ -52,5 +64,5 @@ export function describePlan(plan: RestorePlan): string {
         ? ' Nothing restarts.'
         : '';
   const cost = plan.cost ? ` ${describeCost([plan.cost])}` : '';
-  return `The restore adds ${added} ${added === 1 ? 'entry' : 'entries'}, replaces ${changed} and deletes ${removed}.${restart}${cost}${kept}${nested}`;
+  return `The restore adds ${added} ${added === 1 ? 'entry' : 'entries'}, replaces ${changed} and deletes ${removed}.${found}${restart}${cost}${kept}${unread}${nested}`;
 }

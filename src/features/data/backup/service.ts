@@ -45,7 +45,14 @@ export { backUpSlot, pinBackup } from './routes/backup-now.ts';
 export { refreshNewest } from './routes/files.ts';
 export { importIntoSlot } from './routes/import-slot.ts';
 export { captureArchive } from './routes/uploads.ts';
-export { graftOntoNewest, partsIn, planOnNewest, storeCopies, type WriterContext } from './service/import-files.ts';
+export {
+  graftOntoNewest,
+  newestIn,
+  partsIn,
+  planOnNewest,
+  storeCopies,
+  type WriterContext,
+} from './service/import-files.ts';
 export { VolumeParam } from './routes/volumes.ts';
 export type { RunningPart, StackLookups, TakeLiveSnapshot };
 export type { MountedVolumes } from './service/context.ts';

@@ -3,6 +3,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import type { FeatureRestores } from '#features/restore.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { addConnectionOptions } from '#terminal/connection-options.ts';
+import { verifyOption } from '#terminal/verify-option.ts';
 import { showRestorable } from './cli/choices.ts';
 import { restoreFromCluster } from './cli/from-cluster.ts';
 import { restoreFromSnapshot } from './cli/from-snapshot.ts';
@@ -42,7 +43,7 @@ function addOptions(command: Command): void {
       new Option(
         '--trash [id]',
         'bring back a stack or a task that down -v or rm -v deleted in the last 7 days; without a name, list them',
-      ).conflicts(['at', 'backup', 'offsite', 'from', 'delete']),
+      ).conflicts(['at', 'backup', 'offsite', 'from', 'delete', 'verify']),
     )
     .option('--stack <name>', 'a Compose project, if a task has the same name')
     .option('--mix-times', "for a stack: each service's own last backup up to --at, instead of a common instant")
@@ -50,6 +51,7 @@ function addOptions(command: Command): void {
     .option('--whole-database', 'if the path touches a database, restore all files of that database')
     .addOption(option('--part-of-database', 'restore only the path, which can corrupt the database', 'wholeDatabase'))
     .option('--dry-run', 'only show the plan')
+    .addOption(verifyOption())
     .option('-y, --yes', 'do not ask')
     .addOption(formatOption('of the choices: table, or json (one object a line)'))
     .optionsGroup('Rarely needed, with --offsite or --from:')

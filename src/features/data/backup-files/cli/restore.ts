@@ -11,7 +11,15 @@ import { note, print, printWarnings } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
 import { withRestoreProgress } from '../progress.ts';
 import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
-import { changesAnything, confirmationOf, describeKept, describePlan, RESTORE_VERBS, splitsDatabase } from '../text.ts';
+import {
+  changesAnything,
+  confirmationOf,
+  describeKept,
+  describePlan,
+  readAgain,
+  RESTORE_VERBS,
+  splitsDatabase,
+} from '../text.ts';
 import { chooseSnapshot, describeFile, type Flags, noBackup, type Place, placeOf, volumesIn } from './place.ts';
 
 // Puts one file or folder back, for `restore` and for the older `volume restore`.
@@ -49,7 +57,7 @@ async function show(place: Place, plan: RestorePlan, { backup }: Request): Promi
   const { mountPoints } = await volumesIn(place, backup.includes('@') ? backup : undefined);
   for (const one of plan.items)
     print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
-  note(describePlan(plan));
+  note(escapeLine(describePlan(plan)));
   printWarnings(plan.warnings);
 }
 
@@ -91,7 +99,7 @@ export async function restoreWithRestart(client: ApiClient, text: string, flags:
   const request = { backup, ...(flags.delete && { delete: true }) };
   const plan = await post(place, { ...request, dryRun: true });
   await show(place, plan, request);
-  await carryOut(place, text, plan, request, flags);
+  await carryOut(place, text, plan, { ...request, ...readAgain(plan) }, flags);
 }
 
 /**

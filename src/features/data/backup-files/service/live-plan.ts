@@ -13,6 +13,8 @@ import { firstOfEachKind, type Selected, sumOf } from './selection.ts';
 export interface LivePlan {
   /** False if only a new backup can tell whether the restore also replaces or deletes anything. */
   readonly isCertain: boolean;
+  /** Whether some of the entries exist, and are kept because they look equal to the snapshot's. */
+  readonly keepsEntries: boolean;
   /** For a dry run it only returns the plan. */
   carryOut(): Promise<RestorePlan>;
 }
@@ -89,6 +91,7 @@ export async function planLive(
     added > 0 && kept.length === 0 && !isUnsure && !(deletes && exists);
   return {
     isCertain: restart === 'never' || (planned !== undefined && isPlain(planned)),
+    keepsEntries: restart !== 'never' && planned?.exists === true,
     carryOut: async () => {
       const found = dryRun ? planned : await add();
       if (found === undefined) throw needsRestart();

@@ -5,6 +5,7 @@ import { newestBackup } from '#model/backups.ts';
 import { readMessage } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { partOf } from '#model/data-paths.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { LIMITS } from '#model/limits.ts';
 import { checker, DataSetIdSchema } from '#model/record-schemas.ts';
@@ -113,7 +114,14 @@ export class LiveRestores {
       const staged = join(await stage(), 'tree');
       const onStart = (share: () => number): void =>
         void steps.set(set, () => `writing ${formatBytes(missing.bytes)}: ${Math.floor(100 * share())} %`);
-      await this.#blobs.trees.restore(root, [{ name, path: staged }], signal, { background: true, onStart });
+      const parts = [{ name, path: staged }];
+      await this.#blobs.trees.restore(root, parts, signal, { background: true, cachesHashes: true, onStart });
+      steps.set(set, () => 'checking what was written');
+      const { mismatch } = await this.#blobs.trees.repair(root, parts, { keepEdits: true, background: false }, signal);
+      if (mismatch !== '')
+        throw new TaskOrgError('refused', `nothing was changed: after it was written, ${mismatch}`, {
+          hint: 'check the disk',
+        });
       steps.set(set, () => 'moving the files into place');
       await confirm();
       signal.throwIfAborted();

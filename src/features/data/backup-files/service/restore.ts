@@ -8,6 +8,7 @@ import type { SlotData } from '#services/api/views-data.ts';
 import {
   graftOntoNewest,
   importIntoSlot,
+  newestIn,
   planOnNewest,
   refreshNewest,
   type WriterContext,
@@ -18,7 +19,8 @@ import { changesAnything, nestedIn } from '../text.ts';
 import { planLive } from './live-plan.ts';
 import type { LiveRestores } from './live-restore.ts';
 import { findPlace, mountPointsOf, usersOf } from './places.ts';
-import { firstOfEachKind, mergePlans, type Selected, withoutOverlaps } from './selection.ts';
+import { type PresentFiles, readPresentFiles, withPresentFiles } from './present-files.ts';
+import { mergePlans, type Selected, withoutOverlaps } from './selection.ts';
 import type { Snapshots } from './snapshots.ts';
 
 const LISTED_DATABASES = 20;
@@ -88,13 +90,22 @@ export async function restorePaths(
   const points = mountPointsOf(peer, slot);
   const nested = selected.flatMap(({ path }) => nestedIn(path, points)).map(({ at }) => at);
   const live = await planLive(ctx, slot, selected, request, signal);
-  if (live?.isCertain) return { ...(await live.carryOut()), nested };
+  if (live?.isCertain && !live.keepsEntries) return { ...(await live.carryOut()), nested };
+  let files: PresentFiles | undefined;
+  if (live?.isCertain) {
+    // A file that looks equal may be damaged on the disk. The newest backup may have that damage too.
+    files = await readPresentFiles(ctx, slot, selected, request, signal);
+    const later = selected.filter(({ source }) => (newestIn(ctx, slot)?.at ?? 0) > source.view.at);
+    const { counts } = mergePlans((await planEach(ctx, slot, later, request, signal)).map((one) => one.plan));
+    if (files.count + counts.changed === 0) return { ...(await live.carryOut()), ...files.fields, nested };
+  }
   const unsaved = await refreshNewest(ctx, slot);
   const each = await planEach(ctx, slot, selected, request, signal);
-  let plan = mergePlans(each.map((one) => one.plan));
+  const present = files ?? (await readPresentFiles(ctx, slot, each, request, signal));
+  let plan = withPresentFiles(mergePlans(each.map((one) => one.plan)), present);
   const { added, changed, removed } = plan.counts;
   const onlyAdds = added > 0 && changed + removed + plan.databases.length + unsaved.length === 0;
-  if (live !== undefined && onlyAdds) return { ...(await live.carryOut()), nested };
+  if (live !== undefined && onlyAdds) return { ...(await live.carryOut()), ...present.fields, nested };
   const databases = plan.databases.slice(0, LISTED_DATABASES);
   const splitting = each.find((one) => one.plan.databases.some(({ isPartial }) => isPartial));
   const mixed = splitting ? databaseWarnings(plan.databases, wholeDatabaseCommand(volume, splitting)) : [];
@@ -103,6 +114,8 @@ export async function restorePaths(
     .map(({ spec }) => spec.name);
   const isPresent = !changesAnything(plan) && unsaved.length === 0;
   const planned = { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
+  // Only a refusal is expected, as for a stopped task. After a failure it is unknown whether anything needs restoring.
+  if (isPresent && present.failure && present.failure.code !== 'refused') throw present.failure;
   if (isPresent) return { ...planned, warnings: [] };
   if (request.dryRun) return { ...planned, cost: await costOfPath(ctx, set, plan) };
   const changes: Parameters<typeof graftOntoNewest>[2][number][] = [];
@@ -118,7 +131,7 @@ export async function restorePaths(
     restore: { what: `restore of files in ${set}`, stop: stopWavesKeepingEnded([task]) },
     stage: async () => {
       const grafted = await graftOntoNewest(ctx, slot, changes);
-      plan = { ...grafted.plan, items: firstOfEachKind(grafted.plan.items), databases };
+      plan = withPresentFiles({ ...grafted.plan, databases }, present);
       return grafted;
     },
   });

@@ -5,7 +5,7 @@ import { newestBackup } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { volumesOf } from '#model/image-volumes.ts';
 import { SlotNumber } from '#model/record-schemas.ts';
-import { RestoreCost } from '#model/restore-needs.ts';
+import { Comparison, RestoreCost } from '#model/restore-needs.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { backupDocumentOf } from '#model/task-document-backup.ts';
@@ -15,6 +15,8 @@ import { withDefaultRetention } from '#services/api/default-retention.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '#services/api/openapi.ts';
 import { parseTask } from '#services/api/routes-tasks.ts';
 import { ChangeView, listOf } from '#services/api/schemas.ts';
+import { comparePresent } from '#services/api/present-data.ts';
+import { whileWaited } from '#services/api/streaming.ts';
 import { restoreCost } from '#services/api/restore-plan.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '#services/api/schemas-data.ts';
 import { untilGone } from '#services/api/stop-task.ts';
@@ -207,6 +209,19 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       return await restoreCost(ctx, slot.id, findBackup(slot, request.query.backup).root);
     },
+  );
+
+  app.post(
+    '/volumes/:volume/compare',
+    route(
+      'operator',
+      'Read all present files; the next restore rewrites those that differ from their backup',
+      Comparison,
+      {
+        params: VolumeParam,
+      },
+    ),
+    (request, reply) => comparePresent(ctx, { set: findSlot(peer, request.params.volume).id }, whileWaited(reply)),
   );
 
   app.post(

@@ -16,6 +16,7 @@ import type { Command } from '#model/commands.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { type BackupContext, newestOf } from './context.ts';
+import { retryAfterRepair } from './differing-files.ts';
 import { withLoss } from './measure-loss.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
 import { type StoredSnapshot, storeStoppedData } from './stopped-data.ts';
@@ -95,7 +96,9 @@ export async function backUp(
     holders,
     stamp: written,
   } = await (settled
-    ? storeStoppedData(ctx, { incrementally, stamp: currentStamp, placement, sequence, onProgress }, signal)
+    ? retryAfterRepair(ctx, found, signal, () =>
+        storeStoppedData(ctx, { incrementally, stamp: currentStamp, placement, sequence, onProgress }, signal),
+      )
     : incrementally(signal));
   if (taken.flushError !== undefined)
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');

@@ -7,6 +7,7 @@ import { ownerOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
+import { comparePresent } from './differing-files.ts';
 import { freeSpace, measureRestore } from './restore-needs.ts';
 import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
@@ -34,7 +35,14 @@ import {
   VerifiedSchema,
   Whole,
 } from '#model/record-schemas.ts';
-import { FreeSpace, RestoreNeeds, RestoreQuestion, RoomQuestion } from '#model/restore-needs.ts';
+import {
+  Comparison,
+  ComparisonQuestion,
+  FreeSpace,
+  RestoreNeeds,
+  RestoreQuestion,
+  RoomQuestion,
+} from '#model/restore-needs.ts';
 import type { Transport } from '#ports/transport.ts';
 import type { BackupProgress, TaskBackups } from '#ports/task-backups.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
@@ -348,6 +356,12 @@ export function createRemoteData(deps: {
       checker(RestoreQuestion),
       checker(RestoreNeeds),
       (question, signal) => measureRestore(ctx, question, signal),
+    ),
+    comparePresent: remote(
+      'data.compare-present',
+      checker(ComparisonQuestion),
+      checker(Comparison),
+      (question, signal) => comparePresent(ctx, question, signal),
     ),
     freeSpace: operation('data.free-space', checker(FreeSpace), (set) => freeSpace(ctx, deps.dataDir, set)),
     makeRoom: remote('data.make-room', checker(RoomQuestion), checker(FreeSpace), ({ set, bytes }, signal) =>

@@ -9,6 +9,7 @@ import type { NodeId } from '#model/ids.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import { backUp } from './back-up.ts';
 import { type BackupContext, epochIdFor } from './context.ts';
+import { checkUpdate, needsRepair } from './differing-files.ts';
 import { hasOtherImageVolumes, partsOf, splitByStamp } from './image-parts.ts';
 import { isBackedUp, isSavedHere, wasRemoved } from './orphaned-data.ts';
 import { keepingValidity, noteStopped } from './reused-data.ts';
@@ -97,8 +98,8 @@ async function startingPoint(
   const { base, spec, slot, generation } = replica;
   const set = dataSetOf(spec.name, slot);
   const stamp = base?.chosen && (await trustedStamp(ctx, set));
-  if (!stamp || wasRemoved(ctx, stamp) || canReuseLocalData(replica, epochIdFor(ctx, generation), stamp))
-    return undefined;
+  if (!stamp || wasRemoved(ctx, stamp)) return undefined;
+  if (canReuseLocalData(replica, epochIdFor(ctx, generation), stamp) && !needsRepair(replica, stamp)) return undefined;
   // The engine moves and rewrites the layer of a container that has run.
   if (stamp.parts.some(({ name }) => (LAYER_PARTS as readonly string[]).includes(name))) return undefined;
   if (stamp.partial) return stamp.settled || stamp.updatingTo !== undefined ? stamp : undefined;
@@ -128,7 +129,7 @@ export async function restoreInPlace(
   const { base, taskId } = replica;
   const found = await startingPoint(ctx, replica, signal);
   if (found === undefined || found.root === null || base === undefined) return;
-  const { updatingTo, root: first, ...stamp } = found;
+  const { updatingTo, root: first, differing: _, ...stamp } = found;
   const { set } = stamp;
   const begun = clock.mono();
   let reportedAt = begun;
@@ -149,7 +150,8 @@ export async function restoreInPlace(
     const parts = [...wanted, ...before.parts.filter(({ name }) => !wanted.some((part) => part.name === name))];
     const restoring = { ...stamp, taskId, parts, partial: true } as const;
     // Written first, so that no replica starts on a mixture, and so that a successor knows which files can be wrong.
-    await local.write({ ...restoring, root: from, settled: false, updatingTo: root });
+    const noted = before.differing && { differing: before.differing };
+    await local.write({ ...restoring, ...noted, root: from, settled: false, updatingTo: root });
     const request = { set, from, root, parts, isOnlyWay: true, isResumed, onProgress: report };
     const { refused } = await ctx.trees.update(request, signal);
     signal.throwIfAborted();
@@ -157,6 +159,7 @@ export async function restoreInPlace(
       if (!isResumed) await local.write(before);
       throw new TaskOrgError('refused', refused);
     }
+    await checkUpdate(ctx, { set, parts: wanted, ...noted }, { from, root }, signal);
     await local.write({ ...restoring, parts: wanted, root, parent: root, settled: true });
   }
 
@@ -165,12 +168,12 @@ export async function restoreInPlace(
       if (updatingTo === base.root) return await update(first, base.root, true);
       // The operator has chosen again. The way back touches the same files, and fits even if the interrupted update did not.
       if (updatingTo !== undefined) await update(updatingTo, first, true).catch(asRefusal);
-      if (first !== base.root) await update(first, base.root, false);
+      if (first !== base.root || needsRepair(replica, found)) await update(first, base.root, false);
     });
     log.info({ set, ms: Math.round(clock.mono() - begun) }, 'data restored in place');
   } catch (error) {
     // A restore of everything would fail for the same reason, or only cost more than another attempt.
-    const isLasting = !hasCode(error, 'disk_full') && !hasCode(error, 'not_found') && !unreadableChunk(error);
+    const isLasting = !hasCode(error, 'disk_full', 'not_found', 'unreachable') && !unreadableChunk(error);
     if (signal.aborted || !isLasting) throw error;
     log.warn({ set, error: String(error) }, 'data cannot be restored in place; all of it is restored');
   }

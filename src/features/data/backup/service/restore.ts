@@ -19,6 +19,7 @@ import type { AsideData } from '#ports/local-data.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import type { NeedAt } from '#storage/blobs/space-keeper.ts';
 import { inForeground } from './background-gate.ts';
+import { needsRepair } from './differing-files.ts';
 import {
   hasOtherImageVolumes,
   partsOf,
@@ -94,7 +95,10 @@ async function prepareData(
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
   const isResumed = stamp !== undefined && stamp.partial !== true && isSameReplica(replica, epochId, stamp);
   const history = isResumed ? { parent: stamp.parent, sequence: stamp.sequence ?? 0 } : { parent: base?.root ?? null };
-  const canReuse = stamp === undefined ? base === undefined : canReuseLocalData(replica, epochId, stamp);
+  const canReuse =
+    stamp === undefined
+      ? base === undefined
+      : canReuseLocalData(replica, epochId, stamp) && !needsRepair(replica, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
   if (canReuse && !isElsewhere && (await confirmLocalData(ctx, stamp, replica, 'start', signal))) {
     const kept = partsToBackUp(ctx, replica, withRemovedVolumes(ctx, stamp, parts));
@@ -107,7 +111,8 @@ async function prepareData(
   const former = await clearForRestore(ctx, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
-    const restored = await restoreAndConfirm(ctx, { set, root: base.root, parts }, former, 'start', signal, () =>
+    const target = { set, root: base.root, parts, isChosen: base.chosen !== undefined };
+    const restored = await restoreAndConfirm(ctx, target, former, 'start', signal, () =>
       inForeground(ctx.gate, base, () => restoreBase(ctx, set, base, parts, former, signal, { onProgress })),
     );
     ctx.log.info(restored, RESTORED);

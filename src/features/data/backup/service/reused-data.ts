@@ -14,7 +14,7 @@ import type { BackupContext } from './context.ts';
 /** A check is valid this long, or twice its duration if longer, to cover the time from a prefetch to the start. */
 const VALID_MS = 60_000;
 /** Larger data is not checked when its replica restarts within VALID_MS: that would lengthen every update. */
-const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
+export const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
 
 /** A replica is starting (`start`), or about to in a failover or a move (`soon`). Or a standby is refreshed (`run`) or scrubbed. */
 export type Purpose = 'start' | 'soon' | 'run' | 'scrub';
@@ -108,18 +108,19 @@ export async function confirmLocalData(
 
 /**
  * Runs a restore, and then checks the files that it took from `former`. A standby is checked when it is scrubbed or needed. If it
- * is needed before it is complete (`hurry`), the part that was written in the background is checked.
+ * is needed before it is complete (`hurry`), the part that was written in the background is checked. So is all of a small backup
+ * that an operator chose.
  */
 export async function restoreAndConfirm<T extends RestoreResult>(
   ctx: BackupContext,
-  { hurry, ...restored }: Restored & { readonly hurry?: AbortSignal },
+  { hurry, isChosen, ...restored }: Restored & { readonly hurry?: AbortSignal; readonly isChosen?: boolean },
   former: AsideData | undefined,
   purpose: Purpose,
   signal: AbortSignal,
   restore: () => Promise<T>,
 ): Promise<T> {
   const begun = ctx.clock.mono();
-  const inherited = takeValidity(ctx, restored.set, former?.stamp.root ?? null);
+  const inherited = takeValidity(ctx, restored.set, former?.stamp.differing ? null : (former?.stamp.root ?? null));
   const result = await restore();
   if (purpose === 'run' && hurry?.aborted) {
     const end = former === undefined ? (result.backgroundEnd ?? 0) : Number.POSITIVE_INFINITY;
@@ -132,7 +133,8 @@ export async function restoreAndConfirm<T extends RestoreResult>(
   }
   // The restore has just created every path, and reuses only files whose size and time match. So the check can repair
   // contents but cannot find a mismatch to act on.
-  if (former !== undefined && inherited === undefined && purpose !== 'run')
+  const isReadBack = isChosen && sizeOf(ctx, restored.set, restored.root) <= RESTART_CHECK_BYTES;
+  if (isReadBack || (former !== undefined && inherited === undefined && purpose !== 'run'))
     await check(ctx, restored, { keepEdits: false, background: purpose === 'scrub' }, signal);
   const until = inherited ?? (purpose === 'soon' ? validUntil(ctx, begun) : undefined);
   if (until !== undefined && purpose !== 'start') ctx.reuse.valid.set(restored.set, { root: restored.root, until });

@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples } from '#terminal/command.ts';
+import { verifyOption } from '#terminal/verify-option.ts';
 import { addSourceOptions, type SourceFlags } from '#features/data/export/cli.ts';
 import type { Source } from '#features/data/export/client.ts';
 import type { FeatureRestores } from '#features/restore.ts';
@@ -19,6 +20,7 @@ export function restoreCommand(offsite: Command, loadRestores: () => Promise<Fea
     .option('--stack <name>', 'every task of this Compose project, all or none')
     .option('--skip-image <image...>', 'do not restore these images of missing tasks; machines pull them')
     .option('--staging-dir <dir>', 'where their images wait until all is checked (default: ~/.cache/task-org)')
+    .addOption(verifyOption())
     .option('-y, --yes', 'do not ask')
     // The hints that it shares with `cluster restore` name this flag.
     .addOption(new Option('--only <task...>').hideHelp());

@@ -3,10 +3,12 @@ import { type ChunkId, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { inBackup } from '#model/data-paths.ts';
-import { TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
+import { describeDiffering } from '#model/restore-cost-text.ts';
 import type { PathPlan } from '#model/snapshot-paths.ts';
 import { expectOk, metaOf } from '#services/api/context.ts';
+import { comparePresent } from '#services/api/present-data.ts';
 import { expectStoppable, replaceData } from '#services/api/replace-data.ts';
 import { costOfPath } from '#services/api/restore-plan.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
@@ -77,10 +79,15 @@ export async function replacePath(
     const source = paths.of({ ...(await load(query.path)), holders: [] });
     const unsaved = dryRun ? await refreshNewest(ctx, slot) : [];
     let plan: PathPlan = await planOnNewest(ctx, slot, source, query, signal);
+    // The restore also rewrites the files that this finds.
+    const onDisk = await comparePresent(ctx, { set, paths: [query.path] }, signal).then(
+      (found) => (found.count > 0 ? [describeDiffering(found)] : []),
+      (error: unknown) => [toTaskOrgError(error).message],
+    );
     if (dryRun)
       return {
         items: [],
-        plan: { ...plan, warnings: [...unsaved, ...plan.warnings] },
+        plan: { ...plan, warnings: [...unsaved, ...onDisk, ...plan.warnings] },
         cost: await costOfPath(ctx, set, plan),
       };
     // The snapshot may hold more than the path.

@@ -1,11 +1,12 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { chunkId } from '#model/backups.ts';
+import { chunkId, partsOfDataSet } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { bytes, note, print, printWarnings } from '#terminal/output.ts';
 import { type ProgressReporter, showProgress } from '#terminal/progress.ts';
-import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { awaitData, costsOf, noteUnread, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { verifyPresent } from '#terminal/verify-option.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '#features/data/export/client.ts';
 import type { FeatureRestores } from '#features/restore.ts';
@@ -87,7 +88,7 @@ const contentsOf = (sets: Plan['sets']) =>
 const postSwitch = (client: ApiClient, body: SwitchRequest): Promise<ReplacedData> =>
   client.json('POST', '/v1/import/switch', body);
 
-async function showPlan(client: ApiClient, source: Source, { names, stack }: TasksRequest): Promise<Plan> {
+async function showPlan(client: ApiClient, source: Source, { names, stack, verify }: TasksRequest): Promise<Plan> {
   noteSnapshot(source);
   const saved = savedTasks(source);
   const selected = stack === undefined ? selectTasks(saved, names) : selectStack(saved, stack);
@@ -112,6 +113,9 @@ async function showPlan(client: ApiClient, source: Source, { names, stack }: Tas
     note(
       `After the download, the running tasks${stack ? ` of ${stack}` : ''} are stopped for this, and started again.`,
     );
+    const present = sets.filter(({ set }) => !plan.missing.includes(partsOfDataSet(set).taskName));
+    if (verify) await verifyPresent(client, present);
+    else noteUnread(await costsOf(client, present));
   }
   return plan;
 }

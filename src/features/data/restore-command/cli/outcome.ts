@@ -14,9 +14,10 @@ import type { Flags, Subject } from './request.ts';
 const START_MS = 10 * 60_000;
 const POLL_MS = 500;
 
-export const optionsOf = ({ yes, dryRun }: Flags): RestoreOptions => ({
+export const optionsOf = ({ yes, dryRun, verify }: Flags): RestoreOptions => ({
   yes,
   dryRun,
+  verify,
   report: ({ items, warnings = [] }, stack) => {
     printWarnings(warnings);
     const undo = undoCommand(items, stack, restoreCommandLine);

@@ -15,6 +15,7 @@ export interface Flags extends ConnectionOptions {
   readonly delete?: true;
   readonly wholeDatabase?: true;
   readonly partOfDatabase?: true;
+  readonly verify?: true;
   readonly dryRun?: true;
   readonly yes?: true;
   readonly format?: string;

@@ -7,6 +7,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings, shortId } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { awaitData, noteCost, type RestoreOptions, stateBefore } from '#terminal/replaced-data.ts';
+import { verifyOption } from '#terminal/verify-option.ts';
 import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 import { restoreStack } from './stack.ts';
 
@@ -29,7 +30,7 @@ export async function restoreFrom(
   client: ApiClient,
   task: string,
   backup: string | Moment | undefined,
-  { yes, dryRun, report }: RestoreOptions,
+  { yes, dryRun, verify, report }: RestoreOptions,
 ): Promise<void> {
   const path = `/v1/volumes/${encodeURIComponent(task)}`;
   const volume = await client.get<VolumeDetail>(path);
@@ -41,7 +42,7 @@ export async function restoreFrom(
     : 'the current data is kept as a branch';
   note(`Later writes are not in it; ${kept}.`);
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
-  await noteCost(client, [chosen]);
+  await noteCost(client, [chosen], verify);
   if (dryRun) return;
   await confirm('Go on?', yes);
   const done = await client.json<RestoreView>('POST', `${path}/restore`, { backup: chosen.id, stop: true });
@@ -62,6 +63,7 @@ export function restoreCommand(backup: Command): void {
       '--stack <name>',
       'every data set of this Compose project, all or none; takes backup ids in place of a task',
     )
+    .addOption(verifyOption())
     .option('-y, --yes', 'do not ask');
   command.addHelpText(
     'after',
@@ -73,15 +75,20 @@ export function restoreCommand(backup: Command): void {
       'task-org backup restore --stack shop --at 1h',
     ),
   );
-  type Flags = { at?: string; yes?: boolean; stack?: string };
-  clientAction(command, async (client, task: string | undefined, ids: string[], { at, yes, stack }: Flags) => {
+  type Flags = { at?: string; yes?: boolean; verify?: boolean; stack?: string };
+  clientAction(command, async (client, task: string | undefined, ids: string[], { at, yes, verify, stack }: Flags) => {
     const atMs = at === undefined ? undefined : await readPointInTime(at);
     if (stack !== undefined)
-      return await restoreStack(client, stack, { ids: task === undefined ? [] : [task, ...ids], atMs }, { yes });
+      return await restoreStack(
+        client,
+        stack,
+        { ids: task === undefined ? [] : [task, ...ids], atMs },
+        { yes, verify },
+      );
     if (task === undefined || ids.length > 1)
       throw new TaskOrgError('invalid_input', 'give a task and at most one backup id, or --stack NAME');
     if (ids.length > 0 && atMs !== undefined)
       throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
-    return await restoreFrom(client, task, atMs === undefined ? ids[0] : { atMs }, { yes });
+    return await restoreFrom(client, task, atMs === undefined ? ids[0] : { atMs }, { yes, verify });
   });
 }

@@ -79,7 +79,7 @@ export async function restoreStack(
   client: ApiClient,
   stack: string,
   { ids, atMs, timeOf, mixesTimes }: StackChoice,
-  { yes, dryRun, report = printReplaced }: RestoreOptions,
+  { yes, dryRun, verify, report = printReplaced }: RestoreOptions,
 ): Promise<void> {
   const history = await client.get<StackHistory>(route(stack, 'backups'));
   const { items, running, warnings } = history;
@@ -90,7 +90,7 @@ export async function restoreStack(
   for (const warning of warnings) note(`warning: ${warning}`);
   note('Later writes are not in them; the current data is kept as branches.');
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
-  await noteCost(client, chosen);
+  await noteCost(client, chosen, verify);
   if (dryRun) return;
   await confirm('Go on?', yes);
   const backups = chosen.map(({ set, id }) => ({ set, backup: id }));

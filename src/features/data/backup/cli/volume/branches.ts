@@ -6,6 +6,7 @@ import { clientAction, examples, formatOption, listOptions } from '#terminal/com
 import { confirm } from '#terminal/confirm.ts';
 import { noteFreedSpace } from '#terminal/freed-space.ts';
 import { bytes, type ListOptions, note, print, printList } from '#terminal/output.ts';
+import { verifyOption } from '#terminal/verify-option.ts';
 import { backupColumns, listBackups } from '../backup/ls.ts';
 import { restoreFrom } from '../backup/restore.ts';
 
@@ -50,9 +51,10 @@ export function branchCommands(volume: Command): void {
   const promote = volume
     .command('promote <task> <branch>', { hidden: true })
     .description('restore a task from a branch; its current data becomes a branch')
+    .addOption(verifyOption())
     .option('-y, --yes', 'do not ask');
   promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
-  clientAction(promote, (client, task: string, branch: string, options: { yes?: boolean }) =>
+  clientAction(promote, (client, task: string, branch: string, options: { yes?: boolean; verify?: boolean }) =>
     restoreFrom(client, task, branch, options),
   );
 
