@@ -1,6 +1,7 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { DamageReport } from '#test/campaign/damage/report.ts';
+import type { RestoreReport } from '#test/campaign/damage/restores.ts';
 import type { PowerCutReport } from '#test/campaign/power-cuts/report.ts';
 import type { ReplicationReport } from '#test/campaign/replication/report.ts';
 import { KINDS } from '#test/campaign/replication/schedule.ts';
@@ -123,6 +124,15 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
       expect(report.steps).toHaveLength(20);
     },
   );
+
+  it.skipIf(lacks('volumes'))('restores replace a file of which no copy is intact', { timeout: 620_000 }, async () => {
+    const { code, report, said } = await campaign<RestoreReport>(
+      ['damage', '--restores', '--rounds', '9', '--seed', 'ci'],
+      600_000,
+    );
+    expect(code, said).toBe(0);
+    expect(report.rounds).toHaveLength(9);
+  });
 
   describe.skipIf(lacks('volumes', 'program:cc'))('with one damaged copy', () => {
     it('12 rounds lose no write and read no wrong byte', { timeout: 620_000 }, async () => {

@@ -4,6 +4,7 @@ import { parseArgs } from 'node:util';
 import { number, oneOf } from '../options.ts';
 import { runDamage } from './campaign.ts';
 import { damagePassed, formatDamage } from './report.ts';
+import { RESTORE_ROUNDS, runRestores } from './restores.ts';
 import { COPIES, DAMAGES, DIMENSIONS, DIRECTORY, FAULTS, type Filter, POWER, REGIONS } from './schedule.ts';
 
 const DEFAULT_ROUNDS = 100;
@@ -12,7 +13,8 @@ const VALUES = { damage: DAMAGES, region: REGIONS, copy: COPIES, power: POWER, f
 
 const USAGE = `usage: npm run campaign -- damage [options]
 
-  --rounds N       default ${DEFAULT_ROUNDS}
+  --restores       instead: damage a plain volume or both copies, restore, and compare in the container; needs Docker
+  --rounds N       default ${DEFAULT_ROUNDS}, or ${RESTORE_ROUNDS} with --restores
   --from N         leave out the rounds before this one
   --only K=V,K=V   only such rounds; a key that is repeated allows each of its values
 ${Object.entries(VALUES)
@@ -48,7 +50,8 @@ export async function damageMain(args: readonly string[], out: Print, err: Print
   const { values } = parseArgs({
     args: [...args],
     options: {
-      rounds: { type: 'string', default: String(DEFAULT_ROUNDS) },
+      restores: { type: 'boolean', default: false },
+      rounds: { type: 'string' },
       from: { type: 'string', default: '1' },
       only: { type: 'string' },
       seed: { type: 'string', default: String(Math.floor(Math.random() * 1e9)) },
@@ -66,16 +69,30 @@ export async function damageMain(args: readonly string[], out: Print, err: Print
     return 0;
   }
   const { seed, prefix, subnet, keep } = values;
-  const rounds = number('rounds', values.rounds, 1, 10_000);
+  const rounds = number(
+    'rounds',
+    values.rounds ?? String(values.restores ? RESTORE_ROUNDS : DEFAULT_ROUNDS),
+    1,
+    10_000,
+  );
   const [from, only] = [number('from', values.from, 1, rounds), filterOf(values.only)];
+  if (values.restores && (values.only ?? values.defect) !== undefined)
+    throw new Error('--restores takes neither --only nor --defect');
   // The hosts' programs inherit this environment.
   if (values.defect !== undefined) process.env.TASKORG_TEST_VOLUME_DEFECT = oneOf('defect', values.defect, DEFECTS);
   err(`  seed ${seed}`);
-  const report = await runDamage({
+  const options = {
     ...{ seed, prefix, subnet, keep, rounds, from, only },
     dir: values.dir ?? join(tmpdir(), `task-org-campaign-${prefix}`),
-    log: (message) => err(`  ${message}`),
-  });
+    log: (message: string) => err(`  ${message}`),
+  };
+  if (values.restores) {
+    const restored = await runRestores(options);
+    const outcome = restored.failure === undefined ? 'passed' : `FAILED: ${restored.failure}`;
+    out(values.json ? JSON.stringify(restored) : `${restored.rounds.length} restores left the good bytes\n${outcome}`);
+    return restored.failure === undefined ? 0 : 1;
+  }
+  const report = await runDamage(options);
   const given = (['only', 'defect'] as const).flatMap((name) => (values[name] ? [`--${name}`, values[name]] : []));
   // After a failure, that round and the one before it, in which its snapshot may have been taken.
   const failed = from + report.rounds.length;
