@@ -12,6 +12,7 @@ import { PATIENT } from '#test/fixtures/environment.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { ProcessStack } from '#test/fixtures/process-stack.ts';
 import { Counter } from '#test/fixtures/replicated-counter.ts';
+import { rot } from '#test/fixtures/rot.ts';
 import { describeTree } from '#test/fixtures/trees.ts';
 
 // The oracles are the volume's directory, a program that reports each of its starts and writes, and sqlite3.
@@ -127,6 +128,26 @@ test('the error for a path that a backup lacks names the cause, and the path as 
   await backUp('young');
   expect(await refusal(`${restore} --backup ${first}`)).toContain('the backup has no /data/a');
   expect(await refusal(`volume cp --backup ${first} young:/data/a ${cluster.dir}`)).toContain('--versions');
+});
+
+test('the plan says that large data is not read, and --verify reads it while the task runs', async () => {
+  const app = await new Counter(cluster, 'large').run({ ...ON_NODE1, replication: undefined });
+  const data = join(cluster.dataDir(1), 'volumes/large.0/data');
+  const before = addAlbum(data);
+  expect(await ok(`restore large --dry-run --backup ${await backUp('large')}`)).not.toContain('--verify');
+  fs.writeFileSync(join(data, 'sparse'), '');
+  fs.truncateSync(join(data, 'sparse'), 2 * 1024 ** 3);
+  const backup = await backUp('large');
+  await app.survives(async () => {
+    expect(await ok(`restore large --dry-run --backup ${backup}`)).toMatch(/In 2.* GiB .*without being read.*--verify/);
+    rot(join(data, 'album/trip/cat'), 100);
+    const plan = await ok(`restore large --dry-run --verify --backup ${backup}`);
+    expect(plan).toContain('volume/data/album/trip/cat looks unchanged, but differs from its backup');
+    expect(plan).not.toContain('without being read');
+  });
+  await ok(`restore large -y --backup ${backup}`);
+  expect(describeTree(join(data, 'album'))).toEqual(before);
+  await ok('rm -fv large');
 });
 
 test.skipIf(lacks('program:sqlite3'))("SQLite's main file is restored only together with its log", async () => {
