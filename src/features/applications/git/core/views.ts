@@ -31,12 +31,14 @@ function adviseOnFailure(state: ClusterState, stack: string, { latest }: Link): 
   return `${isUntested ? 'remove the cause' : 'push a correction or revert the commit'}; to try it again: task-org git retry ${stack}`;
 }
 
-/** A stack that git has never deployed may lack a file outside git, or be another stack's renamed folder. */
+/** A stack that git has never deployed may lack a variable or a file outside git, or be another stack's renamed folder. */
 function correctionFor(state: ClusterState, link: Link): string {
-  if (link.deployed !== undefined) return 'push a correction; or, if you change the cluster instead: task-org git sync';
+  const forVariable = `if a variable is not set: task-org git set ${link.repository} --env NAME=VALUE, or --env-file FILE`;
+  if (link.deployed !== undefined)
+    return `${forVariable}; otherwise push a correction, or change the cluster and run task-org git sync`;
   const [missing] = linksOf(state, link.repository).find(([, { isMissing }]) => isMissing) ?? [];
   return missing === undefined
-    ? 'push a correction; or, if it needs a file that is outside git, run task-org up once in a clone that has it'
+    ? `${forVariable}; if it needs another file that is outside git, run task-org up once in a clone that has it; otherwise push a correction`
     : `if this is the renamed folder of ${missing}, add name: ${missing} to its Compose file; otherwise push a correction`;
 }
 
