@@ -1,4 +1,5 @@
 import { hash } from 'node:crypto';
+import { stableText } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { capabilityName } from '#model/task-container.ts';
@@ -19,7 +20,8 @@ const MAX_ENTRY_LENGTH = 200;
 type Detail = string | false | undefined;
 type Describe = (subject: Subject) => string[];
 
-const fingerprint = (value: unknown): string => hash('sha256', JSON.stringify(value)).slice(0, 20);
+/** A stored spec has its keys in another order than a submitted one. */
+const fingerprint = (value: unknown): string => hash('sha256', stableText(value)).slice(0, 20);
 
 /** The value is quoted if needed, so that it cannot imitate a detail. */
 function entry(key: string, value: string, ...details: Detail[]): string {

@@ -86,6 +86,14 @@ describe('a grant', () => {
     }
   });
 
+  test('covers a log driver with the same options in any order, and with no others', () => {
+    const logging = (options: object) => ({ logging: { driver: 'syslog', options } });
+    const shop = shopWith(logging({ tag: 'a', 'syslog-facility': 'local0' }));
+    shop.grant();
+    expect(shop.missing(logging({ 'syslog-facility': 'local0', tag: 'a' }))).toBe('');
+    expect(shop.missing(logging({ tag: 'a' }))).toMatch(/^logging: syslog \(options /);
+  });
+
   test("lets a new service use the stack's access", () => {
     const shop = shopWith({ ...bind('/srv/media'), ...network({ dockerOn: 'n1' }) });
     shop.grant();
