@@ -41,6 +41,8 @@ export interface DataReplacement {
   readonly sets: readonly DataSetId[];
   /** The new data, as far as it is known while the tasks run. It is fetched beforehand, and refused if it does not fit. */
   readonly targets?: readonly RestoreTarget[];
+  /** The targets replace whole volumes although `readsData` is set, so the present files are compared as for any whole restore. */
+  readonly isWhole?: boolean;
   /** The tasks serve no clients, so the work before the stop counts as downtime. */
   readonly isDown?: boolean;
   /** Whether the new data is built from the present data. Writes that cannot be saved are then an error, and else a warning. */
@@ -106,14 +108,15 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
       await propose(beginReplacement.create(metaOf(ctx), { ...body, ...(isGuarded && { kind }), ...keeps }));
     }
     await replacement.ahead?.(targets);
-    const compared = readsData || replacement.isDown ? [] : targets;
+    const { isWhole = !readsData, isDown } = replacement;
+    const compared = isWhole && !isDown ? targets : [];
     const unread = (await settleAll(compared.map(({ set }) => compareIfCheap(ctx, set)))).flat();
     for (const set of sets)
       await prepareRestore(
         ctx,
         set,
         targets.find((one) => one.set === set),
-        replacement.isDown,
+        isDown,
       );
     for (const wave of stop) {
       if (id === undefined) await desire(wave, 'stopped');

@@ -95,6 +95,7 @@ export async function restoreMoved(
       stop: [targets],
       sets,
       targets: grafts,
+      isWhole: true,
       readsData: true,
       stage: async () => [importCommand(metaOf(ctx), await settleAll(stagers.map((stage) => stage())))],
     });
