@@ -1,12 +1,14 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: these are Compose variables
 import { expect, test } from 'vitest';
-import { translateProject } from '#features/applications/compose/translate/stack.ts';
+import { expectImageNames, translateProject } from '#features/applications/compose/translate/stack.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { load } from './project.ts';
 
 function mistakesIn(fields: string): string[] {
   try {
-    translateProject(load(`services:\n  web: {hostname: "a\${OTHER}", ${fields}}\n`));
+    const project = load(`services:\n  web: {hostname: "a\${OTHER}", ${fields}}\n`);
+    translateProject(project);
+    expectImageNames(project);
     return [];
   } catch (error) {
     return toTaskOrgError(error).details.map(({ message }) => message);

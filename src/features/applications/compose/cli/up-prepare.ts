@@ -22,7 +22,7 @@ import { type ClusterNetwork, resolveExternalNetworks } from '../translate/docke
 import { remainingTasks } from '../translate/groups.ts';
 import { networksToSettle, settleNetwork } from '../translate/network-kinds.ts';
 import { setProjectReplication } from '../translate/replication.ts';
-import { serviceMounts, translateProject } from '../translate/stack.ts';
+import { expectImageNames, serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
 import { expectBackedUp, expectOriginalsUnchanged, planImports, withImportedBinds } from './import-binds.ts';
@@ -125,6 +125,7 @@ export async function prepare(
     fromCluster?.mounts ??
     (await prepareMounts({ ...project, deployed, seeds, bindSources }, services, (one) => !seeds.has(one)));
   const whole = translateProject(project, mountPlan);
+  expectImageNames(selected);
   expectBackedUp(whole, imports);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
   const tasks = whole.tasks.filter(

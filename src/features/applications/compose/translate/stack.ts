@@ -113,9 +113,6 @@ export function translateProject(project: Project, plan = planMounts(project, se
   });
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
-    // An unset variable leaves such a name, which would otherwise fail only at the pull.
-    if (/(^|[/:@])([/:@]|$)/.test((service.image || name).replace(/^\[[\da-f:]+\]/i, 'host')))
-      diagnostics.error(diagnostics.locate(service, 'image'), `a part of the image's name ${service.image} is empty`);
     const { binds = [], shares = [], tmpfs = [] } = sorted.get(name) ?? {};
     const fields = {
       ...serviceFields(project, name, service),
@@ -191,4 +188,12 @@ function checked({ diagnostics, model }: Project, service: Service, fields: Fiel
     diagnostics.error(where, path === '' || path === key ? message : `${path}: ${message}`);
   }
   return [];
+}
+
+/** Throws invalid_input for a name that an unset variable has left incomplete, which would otherwise fail only at the pull. */
+export function expectImageNames({ services, diagnostics }: Pick<Project, 'services' | 'diagnostics'>): void {
+  for (const [name, service] of services)
+    if (/(^|[/:@])([/:@]|$)/.test((service.image || name).replace(/^\[[\da-f:]+\]/i, 'host')))
+      diagnostics.error(diagnostics.locate(service, 'image'), `a part of the image's name ${service.image} is empty`);
+  diagnostics.throwErrors();
 }
