@@ -125,7 +125,7 @@ export async function prepare(
     fromCluster?.mounts ??
     (await prepareMounts({ ...project, deployed, seeds, bindSources }, services, (one) => !seeds.has(one)));
   const whole = translateProject(project, mountPlan);
-  expectImageNames(selected);
+  expectImageNames({ ...project, ...selected });
   expectBackedUp(whole, imports);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
   const tasks = whole.tasks.filter(
