@@ -12,7 +12,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 
 const WAIT = { timeout: WAIT_MS };
 const plex = (version: number, capabilities = 'NET_ADMIN') => ({
-  'stacks/plex.yml': `services: {app: {image: 'app:1', command: ['${version}'], cap_add: [${capabilities}], oom_score_adj: -500}}`,
+  'stacks/plex.yml': `services: {app: {image: 'app:1', command: ['${version}'], cap_add: [${capabilities}], oom_score_adj: -500, environment: [GREETING]}}`,
 });
 const ACCESS = ['cap_add: NET_ADMIN', 'oom_score_adj: -500'];
 
@@ -54,6 +54,15 @@ describe.skipIf(lacks(...GIT_NEEDS))('a stack with more access than a push', () 
     expect(await push(2)).toMatchObject({ state: 'held', detail: expect.stringContaining(ACCESS[0] ?? '') });
     expect(await git('grant')).toMatchObject({ code: 1, stderr: expect.stringContaining('--yes') });
     expect((await link())?.grant).toBeUndefined();
+  });
+
+  it("follows the repository's variables, whose values no listing shows", async () => {
+    await push(1);
+    expect((await git('set', 'home', '--env', 'UNUSED=1')).stdout).toContain('deployed');
+    expect((await git('set', 'home', '--env', 'GREETING=hunter2')).stdout).toContain('held');
+    const shown = (await git('show', 'plex')).stdout + (await git('ls', '--repositories')).stdout;
+    expect(shown).toMatch(/adds GREETING.*GREETING UNUSED/s);
+    expect(shown).not.toContain('hunter2');
   });
 
   it('is granted only its present access, and is then held only for more', async () => {
