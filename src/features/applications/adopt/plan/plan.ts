@@ -2,13 +2,12 @@ import { existsSync } from 'node:fs';
 import { isAbsolute, posix } from 'node:path';
 import type Docker from 'dockerode';
 import type { ApiClient } from '#client/api-client.ts';
-import { type Adoption, type AdoptionChoices, MAX_ADOPTED_MOUNTS, REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
-import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { type AdoptionChoices, MAX_ADOPTED_MOUNTS, REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { ClusterView } from '#services/api/schemas.ts';
 import { loadProjectTools, type Prepared, type Project } from '#features/applications/compose/client.ts';
-import type { DeployRequest, DeployView, StackDetail } from '#features/applications/compose/schemas.ts';
+import type { DeployRequest, DeployView } from '#features/applications/compose/schemas.ts';
 import { type AllowNeeds, allowNeeds } from '#features/applications/host-access/client.ts';
-import { projectVolumes } from '#features/data/project-volumes/client.ts';
 import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { measureTree, type TreeSize } from '../copy/mirror.ts';
 import { isOurs } from '../docker/containers.ts';
@@ -17,6 +16,7 @@ import { isRunning, nameOf, projectOf, type ServiceContainer, usesNetworkOf } fr
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
+import { type EarlierData, earlierData } from './earlier-data.ts';
 import { compareMounts, findBinds } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
 import { measureNeeds, type TaskNeed } from './needs.ts';
@@ -61,8 +61,7 @@ export interface Plan extends FoundProject {
   readonly sharedNetworks: readonly string[];
   /** The running containers of other projects that share the network namespace of a container of this project. */
   readonly joiners: readonly string[];
-  /** The cluster's data of the project. `outdated` data predates a return to Docker, and `unknown` data may be newer than Docker's. */
-  readonly earlier: 'none' | 'partial' | 'outdated' | 'unknown';
+  readonly earlier: EarlierData;
   /** The other machine to whose Docker the project went last. */
   readonly dockerOn: string | undefined;
 }
@@ -77,7 +76,7 @@ export async function planAdoption(
   const { fetchAdoption, joinDockerNetworks, keepLiveBinds, kindLines, loadProject, prepare } =
     await loadProjectTools();
   const adoption = await fetchAdoption(client, found.name);
-  const earlier = await earlierData(client, peer, found.name, adoption);
+  const earlier = await earlierData(client, peer, found, adoption);
   const enabled = loadProject(found.options);
   const containers = found.containers.filter(({ service }) => enabled.allServices.has(service));
   expectStoppable(found, containers);
@@ -203,26 +202,6 @@ export async function planAdoption(
 export function previewStart(client: ApiClient, name: string, request: Prepared['request']): Promise<DeployView> {
   const adoption = { step: 'start', attempt: '', basis: '' };
   return client.json('PUT', `/v1/stacks/${encodeURIComponent(name)}`, { ...request, adoption, dryRun: true });
-}
-
-async function earlierData(
-  client: ApiClient,
-  peer: LocalPeer,
-  name: string,
-  adoption: Adoption | undefined,
-): Promise<Plan['earlier']> {
-  const { phase, node } = adoption ?? {};
-  if (phase === 'copying') return 'partial';
-  if (phase === 'failed' || phase === 'ejected') return node === peer.id ? 'outdated' : 'unknown';
-  if (await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound))
-    throw new TaskOrgError(
-      'already_exists',
-      `the cluster has a stack ${name} already${phase ? ', which was adopted' : ''}`,
-      {
-        hint: `task-org compose -p ${name} ps shows it; ${phase ? "Docker's data is older, so there is nothing to do" : `to replace it by Docker's project, run task-org compose -p ${name} down first`}`,
-      },
-    );
-  return (await projectVolumes(client, name)).length > 0 ? 'unknown' : 'none';
 }
 
 function expectStoppable({ name, containers: all }: FoundProject, containers: readonly ServiceContainer[]): void {
