@@ -650,6 +650,14 @@ describe('the verdict', () => {
     expect(h.summary()).toEqual([state, 1, 'app:1']);
   });
 
+  test("advises to adopt Docker's project before it asks for an entry in the allow-list", () => {
+    const [h, found] = [linked(), { underDocker: ['n1'], blocked: '/srv is not allowed' }];
+    h.push(2);
+    expect([h.compare(found), h.link().questions]).toEqual(['hold', [expect.stringContaining('task-org adopt shop')]]);
+    h.approve();
+    expect(h.compare(found)).toBe('refuse');
+  });
+
   test('keeps a change that was made without files, but asks before it undoes an edit', () => {
     const h = linked();
     h.up(withApp({ image: 'app:5' }));

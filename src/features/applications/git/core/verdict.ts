@@ -105,7 +105,9 @@ export function decide(state: ClusterState, stack: string, link: Link, found: Co
     .flatMap((question) => (question ? fitted(question) : []))
     .filter((question) => !approval?.answered.includes(digestOf(question)));
   const questions = [...open, ...found.withheld.map(fitted)].slice(0, GIT_LIMITS.questions);
-  if (!isSame && found.blocked !== undefined) return { action: 'refuse', reason: found.blocked };
+  // Adopting a project also allows the access that it needs.
+  const awaitsAdoption = Boolean(found.underDocker?.length) && questions.length > 0;
+  if (!isSame && found.blocked !== undefined && !awaitsAdoption) return { action: 'refuse', reason: found.blocked };
   if (questions.length > 0) return { action: 'hold', questions };
   if (isSame) return { action: 'link' };
   return policyOf(state, link).approval && approval === undefined

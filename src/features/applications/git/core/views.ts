@@ -38,7 +38,7 @@ function correctionFor(state: ClusterState, link: Link): string {
     return `${forVariable}; otherwise push a correction, or change the cluster and run task-org git sync`;
   const [missing] = linksOf(state, link.repository).find(([, { isMissing }]) => isMissing) ?? [];
   return missing === undefined
-    ? `${forVariable}; if it needs another file that is outside git, run task-org up once in a clone that has it; otherwise push a correction`
+    ? `${forVariable}; if it needs another file that is outside git, adopt the project if Docker runs it, or else run task-org up once in a clone that has it; otherwise push a correction`
     : `if this is the renamed folder of ${missing}, add name: ${missing} to its Compose file; otherwise push a correction`;
 }
 
