@@ -3,11 +3,12 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
-import { isServiceOf } from '#features/applications/adopt/docker/inventory.ts';
+import { isServiceOf, type ServiceContainer } from '#features/applications/adopt/docker/inventory.ts';
 import { judgeStart } from '#features/applications/adopt/moves/judge-start.ts';
 import { type BindContext, decideFates, type FoundBind } from '#features/applications/adopt/plan/bind-fates.ts';
 import { expectData } from '#features/applications/adopt/plan/copies.ts';
 import { compareMounts } from '#features/applications/adopt/plan/find-mounts.ts';
+import { withEarlierPwd } from '#features/applications/adopt/plan/find-project.ts';
 import { listMachines, maxFolderBytes } from '#features/applications/adopt/plan/space.ts';
 import { foldByKey } from '#features/applications/adopt/plan/view.ts';
 import { waitingServices } from '#features/applications/adopt/plan/waiting.ts';
@@ -250,4 +251,19 @@ it('gives one line to a warning that many mounts get', () => {
   const lines = [1, 2, 3, 4].map((i) => `c.yaml:${i}: services.a.volumes[${i}].bind.selinux: is ignored`);
   const other = 'c.yaml:9: services.a.isolation: is ignored';
   expect(foldByKey([...lines, other])).toEqual([`${lines[0]}; likewise in 3 more places`, other]);
+});
+
+describe('the value of PWD in an adopted project', () => {
+  const text = 'services: {web: {image: a, volumes: ["$PWD/app.conf:/app.conf"]}}';
+  const readFile = (path: string) => (path === '/home/shop/compose.yaml' ? text : undefined);
+
+  it.each([
+    ["is the project's folder from another directory", { PWD: '/root' }, '/home/shop'],
+    ["is the project's folder under sudo", {}, '/home/shop'],
+    ["is this shell's if Compose ran here with -f", { PWD: '/home' }, '/home'],
+  ])('%s', async (_, environment, pwd) => {
+    const containers = [{ container: { Mounts: [{ Source: `${pwd}/app.conf` }] } } as ServiceContainer];
+    const options = { cwd: '/', files: ['/home/shop/compose.yaml'], environment, readFile };
+    expect((await withEarlierPwd(options, '/home/shop', containers)).environment.PWD).toBe(pwd);
+  });
 });

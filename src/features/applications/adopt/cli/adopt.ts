@@ -74,11 +74,21 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
   await confirm(`Adopt ${plans.map(({ name }) => name).join(', ')}?`, flags.yes);
   if (flags.address !== undefined)
     say(`the cluster has the address ${(await setClusterAddress(client, flags.address)).address}`);
+  const failed: string[] = [];
   for (const [i, plan] of plans.entries()) {
-    const { isInterrupted, ...result } = await withJournal(client, peer, plan.name, async (ctx, interrupted) => ({
-      ...(await moveIn(ctx, peer, plan, flags, interrupted)),
-      isInterrupted: interrupted.aborted,
-    }));
+    const moved = await withJournal(client, peer, plan.name, async (ctx, interrupted) => {
+      try {
+        return { ...(await moveIn(ctx, peer, plan, flags, interrupted)), isInterrupted: interrupted.aborted };
+      } catch (error) {
+        // One project's failure must not keep the others under Docker, since a repeated --all would stop at it again.
+        if (!flags.all || interrupted.aborted || hasCode(error, 'unreachable')) throw error;
+        process.exitCode = printError(error);
+        failed.push(plan.name);
+        return undefined;
+      }
+    });
+    if (moved === undefined) continue;
+    const { isInterrupted, ...result } = moved;
     if (isJson) print(JSON.stringify({ ...views[i], ...result }));
     else if (!views[i]?.services.some(({ starts }) => starts))
       print(`${plan.name} is in the cluster, and stays stopped.`);
@@ -96,6 +106,7 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     if (isInterrupted && rest.length > 0)
       throw new TaskOrgError('aborted', `interrupted; still under Docker: ${rest.join(', ')}`);
   }
+  if (failed.length > 0) say(`the adoption of ${failed.join(', ')} failed; the errors are above`);
   if ((await readClusterAddress(client)).isRecommended) note(ADDRESS_OFFER);
 }
 

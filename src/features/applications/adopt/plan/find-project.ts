@@ -120,7 +120,27 @@ async function withFiles(name: string, own: readonly Docker.ContainerInfo[], fil
   if (files.file.length > 0) return { name, containers, options: localOptions({ ...files, projectName: name }) };
   if (file.length === 0 || !file.every((path) => existsSync(path)))
     return await withGeneratedFile(name, containers, files);
-  return { name, containers, options: localOptions({ file, envFile, projectName: name, projectDirectory: directory }) };
+  const options = localOptions({ file, envFile, projectName: name, projectDirectory: directory });
+  return { name, containers, options: await withEarlierPwd(options, directory, containers) };
+}
+
+/**
+ * `${PWD}` in a Compose file was the directory in which Compose ran, which Docker does not record. That is the project's folder,
+ * unless the containers' binds only agree with this shell's value.
+ */
+export async function withEarlierPwd(
+  options: LoadOptions,
+  directory: string,
+  containers: readonly ServiceContainer[],
+): Promise<LoadOptions> {
+  const { loadProject, unlessInvalid } = await loadProjectTools();
+  const mounted = new Set(containers.flatMap(({ container }) => container.Mounts.map(({ Source }) => resolve(Source))));
+  const agreement = (one: LoadOptions): number =>
+    [...(unlessInvalid(() => loadProject(one))?.services.values() ?? [])]
+      .flatMap(({ volumes = [] }) => volumes)
+      .filter(({ type, source = '' }) => type === 'bind' && mounted.has(resolve(source))).length;
+  const inFolder = { ...options, environment: { ...options.environment, PWD: directory } };
+  return agreement(options) > agreement(inFolder) ? options : inFolder;
 }
 
 /** A file from an earlier attempt is used as it is, since the user may have corrected it. */
