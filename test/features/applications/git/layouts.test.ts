@@ -101,6 +101,15 @@ describe.skipIf(lacks('program:git'))('one file for each stack', () => {
     ]);
   });
 
+  test.each([
+    ['/compose.yaml', 'stacks/*'],
+    ['.yml', 'stacks/*.yml'],
+  ])('or one folder: the suggested pattern finds the most stacks (NAME%s)', async (ending, pattern) => {
+    const paths = ['hosts/nas/dns', 'stacks/a', 'stacks/b', 'tools/c'];
+    const { scanOf } = repositoryWith(Object.fromEntries(paths.map((path) => [path + ending, compose()])));
+    expect((await scanOf(['stack/*'])).warnings).toEqual([expect.stringContaining(`--path '${pattern}' would find`)]);
+  });
+
   test('with the usual name stands for its folder', async () => {
     const { names } = repositoryWith({ 'apps/shop/compose.yaml': compose() });
     expect(await names(['apps/*/compose.yaml'])).toEqual({ 'apps/shop': 'shop' });

@@ -20,14 +20,16 @@ const looksLikeStack = ({ path, mode }: Entry): boolean =>
   mode.startsWith('100') &&
   /^(\ufeff?(services|include)|\s*\{?\s*"(services|include)")\s*:/m.test(readFileSync(path, 'utf8'));
 
-/** Names a pattern that would find a stack. */
+/** Names the pattern that would find the most stacks. Files count only if no folder has a Compose file of the usual name. */
 function adviceFor(checkout: Checkout, folders: readonly string[]): string {
-  const [folder] = folders;
-  const file = folder === undefined ? checkout.entries.find(looksLikeStack) : undefined;
-  const path = folder ?? (file && checkout.nameOf(file.path));
-  if (path === undefined) return ', and neither has any other';
-  const pattern = path === '.' ? path : join(dirname(path), file ? basename(path).replace(/.*\./, '*.') : '*');
-  return `, but ${path} ${file ? 'is' : 'has'} one, which --path '${pattern}' would find`;
+  const isFile = folders.length === 0;
+  const paths = isFile ? checkout.entries.filter(looksLikeStack).map(({ path }) => checkout.nameOf(path)) : folders;
+  const patternOf = (path: string): string =>
+    path === '.' ? path : join(dirname(path), isFile ? basename(path).replace(/.*\./, '*.') : '*');
+  const [most] = [...Map.groupBy(new Set(paths), patternOf)].sort(([, a], [, b]) => b.length - a.length);
+  if (most === undefined) return ', and neither has any other';
+  const [pattern, [path]] = most;
+  return `, but ${path} ${isFile ? 'is' : 'has'} one, which --path '${pattern}' would find`;
 }
 
 /** Without patterns, the repository is one stack if it has a Compose file at its top, and otherwise each folder at its top is one. */
