@@ -3,6 +3,10 @@ import type { Adoption } from '#core/state/adoptions.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
 import { projectVolumes } from '#features/data/project-volumes/client.ts';
+import { COMPOSE } from '../docker/containers.ts';
+import { isAnonymous } from '../docker/inspection.ts';
+import type { ServiceContainer } from '../docker/inventory.ts';
+import { readOriginals } from '../originals/record.ts';
 import type { LocalPeer } from '../schemas.ts';
 import type { FoundProject } from './find-project.ts';
 import { machineName } from './space.ts';
@@ -17,20 +21,32 @@ export async function earlierData(
   { name, containers }: Pick<FoundProject, 'name' | 'containers'>,
   adoption: Adoption | undefined,
 ): Promise<EarlierData> {
-  const { phase, node } = adoption ?? {};
+  const { phase, node, at = Infinity } = adoption ?? {};
   if (phase === 'copying') return 'partial';
   if (phase === 'failed' || phase === 'ejected') return node === peer.id ? 'outdated' : 'unknown';
-  if (!(await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound)))
-    return (await projectVolumes(client, name)).length > 0 ? 'unknown' : 'none';
+  const stack = await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound);
+  if (!stack) return (await projectVolumes(client, name)).length > 0 ? 'unknown' : 'none';
   const shown = `task-org compose -p ${name} ps shows it`;
+  const hint = `${shown}; if Docker's ${name} is a separate project, ${renamingSteps(containers)}`;
   // Several machines often have separate projects of one name, such as a reverse proxy each.
-  if (node !== undefined && node !== peer.id)
+  if (node !== undefined && node !== peer.id) {
+    const isRunning = containers.some(({ container }) => container.State.Running);
+    // A project that was adopted here, ejected elsewhere and adopted again there has left its originals here.
+    const isLeftover = !isRunning && (await readOriginals(peer.dataDir, name)) !== undefined;
+    const message = `the cluster has a stack ${name} already, which was adopted on ${await machineName(client, node)}`;
+    throw isLeftover
+      ? new TaskOrgError('already_exists', message, { hint })
+      : new TaskOrgError('refused', `${message}; this machine's ${name} and its data were not adopted`, { hint });
+  }
+  const otherFiles = containers
+    .filter(({ container }) => Date.parse(container.Created) > at)
+    .map(({ container }) => container.Config.Labels[`${COMPOSE}project.config_files`])
+    .find((files) => files !== undefined && files !== stack.source);
+  if (otherFiles !== undefined)
     throw new TaskOrgError(
-      containers.some(({ container }) => container.State.Running) ? 'refused' : 'already_exists',
-      `the cluster has a stack ${name} already, which was adopted on ${await machineName(client, node)}`,
-      {
-        hint: `${shown}; if this machine's ${name} is a separate project, start it under another name and adopt that; to keep its data, first give each volume its present name in the Compose file, as in name: ${name}_data`,
-      },
+      'refused',
+      `the cluster has a stack ${name} already; Docker's ${name} was created later from ${otherFiles}, and was not adopted`,
+      { hint },
     );
   throw new TaskOrgError(
     'already_exists',
@@ -39,4 +55,21 @@ export async function earlierData(
       hint: `${shown}; ${phase ? "Docker's data is older, so there is nothing to do" : `to replace it by Docker's project, run task-org compose -p ${name} down first`}`,
     },
   );
+}
+
+/** Under another project name, Compose creates empty volumes unless the file names the present ones. */
+function renamingSteps(containers: readonly ServiceContainer[]): string {
+  const volumes = containers.flatMap(({ service, container }) =>
+    container.Mounts.flatMap(({ Name, Destination }) =>
+      Name
+        ? `name: ${Name}${isAnonymous(Name) ? ` (declare it, and mount it at ${Destination} in ${service})` : ''}`
+        : [],
+    ),
+  );
+  const names = [...new Set(volumes)].join(', ') || 'docker volume ls lists them';
+  const keep =
+    containers.length > 0 && volumes.length === 0
+      ? ''
+      : `give each volume its present name in the Compose file, or it would start empty: ${names}; then `;
+  return `it needs another name: ${keep}run docker compose down without -v, set a new name: at the top of the file, and run docker compose up -d and task-org adopt`;
 }
