@@ -34,8 +34,14 @@ export function parseDevicePath(entry: string): DevicePath | undefined {
   return { host, container: container ?? host, permissions };
 }
 
-/** What a machine must list among its devices to satisfy this entry. */
-export const requiredDevice = (entry: string): string => parseDevicePath(entry)?.host ?? entry;
+/** Every machine has these, so none lists them. */
+const EVERYWHERE = ['/dev/null', '/dev/zero', '/dev/full'];
+
+/** The classes and host paths of `entries` that a machine with the `offered` devices cannot provide. */
+export const missingDevices = (entries: readonly string[], offered: readonly string[]): string[] =>
+  entries
+    .map((entry) => parseDevicePath(entry)?.host ?? entry)
+    .filter((device) => !offered.includes(device) && !EVERYWHERE.includes(device));
 
 /** Null entries were already reported for their shape. */
 export function readDevices(entries: readonly (string | null)[] | undefined, issues: FieldIssue[]): string[] {

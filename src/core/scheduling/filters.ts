@@ -5,7 +5,7 @@ import type { NodeId } from '#model/ids.ts';
 import { ANY_IMAGE, normalizeImage } from '#model/image-reference.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import type { Candidate, Filter, Machine, PlacementRequest, Prepared } from './types.ts';
-import { requiredDevice } from '#model/devices.ts';
+import { missingDevices } from '#model/devices.ts';
 import { replicaLimitPerNode } from '#model/task-stack.ts';
 import { takesHostPort } from '#model/task-network.ts';
 import { reserved } from '#model/reservations.ts';
@@ -60,8 +60,6 @@ const verb = (one: boolean, singular: string, other: string): string => (one ? s
 
 const failing = (slot: Prepared, candidate: Candidate): Constraint | undefined =>
   slot.constraints.find((x) => !matchesConstraint(x, candidate));
-const missingDevices = (slot: Prepared, candidate: Candidate): string[] =>
-  slot.spec.devices.map(requiredDevice).filter((d) => !candidate.devices.includes(d));
 const takenPorts = (slot: Prepared, candidate: Candidate): string[] =>
   slot.hostPorts.filter((p) => candidate.used.hostPorts.has(p));
 
@@ -156,8 +154,9 @@ const gpu: Filter = {
 
 const device: Filter = {
   name: 'device',
-  passes: (slot, { candidate }) => slot.spec.devices.length === 0 || missingDevices(slot, candidate).length === 0,
-  reason: (slot, { candidate }) => `has no ${missingDevices(slot, candidate).join(', ')}`,
+  passes: ({ spec }, { candidate }) =>
+    spec.devices.length === 0 || missingDevices(spec.devices, candidate.devices).length === 0,
+  reason: ({ spec }, { candidate }) => `does not offer ${missingDevices(spec.devices, candidate.devices).join(', ')}`,
   summary: (slot, one) => `${verb(one, 'lacks', 'lack')} a device (${slot.spec.devices.join(', ')} wanted)`,
 };
 

@@ -145,7 +145,7 @@ describe('filters', () => {
     ['cpu', { cpus: 4 }, used({ cpus: 2.5 }), 'needs 4 cores, 1.5 free'],
     ['memory', { memoryBytes: 2 * GIB }, used({ memoryBytes: 7 * GIB }), 'needs 2 GiB of memory, 1 GiB free'],
     ['gpu', { gpus: 1 }, {}, 'needs 1 GPU, 0 free'],
-    ['device', { devices: ['fpga'] }, { devices: ['tpu'] }, 'has no fpga'],
+    ['device', { devices: ['fpga'] }, { devices: ['tpu'] }, 'does not offer fpga'],
     ['host port', port, used({ hostPorts: new Set(['8080/tcp']) }), 'its port 8080/tcp is taken'],
   ])('%s: says why in plain words', (filter, spec, fields, reason) => {
     const [p] = place([want('t', spec)], [machine('node2', fields)]);
@@ -158,6 +158,7 @@ describe('filters', () => {
     [{ constraints: ['node.platform.os!=linux'] }, { os: 'Ubuntu 24.04 LTS' }, false],
     [{ constraints: ['node.platform.os==linux'] }, { os: 'Darwin' }, false],
     [{ devices: ['/dev/ttyUSB0:/dev/radio:rw'] }, { devices: ['/dev/ttyUSB0'] }, true],
+    [{ devices: ['/dev/zero:/dev/ttyUSB0:rwm', '/dev/null:/dev/dri', '/dev/full'] }, { devices: [] }, true],
     [{ devices: ['/dev/ttyUSB1'] }, { devices: ['serial', '/dev/ttyUSB0'] }, false],
   ])('%j fits %j: %s', (spec, fields, fits) => {
     expect(place([want('t', spec)], [machine('node2', fields)])[0]?.ok).toBe(fits);

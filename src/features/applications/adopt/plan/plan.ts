@@ -16,6 +16,7 @@ import { isRunning, nameOf, projectOf, type ServiceContainer, usesNetworkOf } fr
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
+import { expectDevices } from './devices.ts';
 import { type EarlierData, earlierData } from './earlier-data.ts';
 import { compareMounts, findBinds } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
@@ -164,6 +165,9 @@ export async function planAdoption(
     keepStopped: notToStart(prepared, containers, flags.all === true),
     ...(fates.some(({ as, bind }) => (as === 'host' || as === 'pinned') && bind.isWritten) && { bindsOn: peer.id }),
   };
+  // A group's member has no holder of its own, so it needs its devices only if it starts.
+  const placed = specs.filter(({ name, group }) => group === undefined || !request.keepStopped.includes(name));
+  expectDevices(placed, loads, machines[0]);
   const preview = await previewStart(client, found.name, { ...prepared.request, ...request });
   const allow = await allowNeeds(client, prepared.draft.tasks);
   const orphans = found.containers.filter((one) => !containers.includes(one));

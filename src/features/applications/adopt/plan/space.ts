@@ -21,6 +21,8 @@ export interface Machine {
   /** The part of the free space that a copy may take. */
   readonly roomBytes: number;
   readonly canReplicate: boolean;
+  /** The devices that it offers to tasks. Undefined until it has reported them. */
+  readonly devices?: readonly string[] | undefined;
   /** What an interrupted adoption has put there already. */
   readonly copiedBytes?: number;
 }
@@ -58,12 +60,13 @@ export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<
     return { ...machine, freeBytes: machine.freeBytes + bytes, roomBytes: machine.roomBytes + bytes };
   };
   const describe = ({ id, name, resources, load }: NodeView): Machine => {
-    const { diskBytes = 0, canReplicate = false } = (resources as NodeResources | null) ?? {};
+    const { diskBytes = 0, canReplicate = false, devices } = (resources as NodeResources | null) ?? {};
     const usedBytes = (load as NodeLoad | null)?.diskUsedBytes ?? 0;
     return {
       id: id as NodeId,
       name,
       canReplicate,
+      devices,
       ...spaceOf({ sizeBytes: diskBytes, freeBytes: diskBytes - usedBytes }),
     };
   };
@@ -73,9 +76,15 @@ export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<
     // A machine that has just joined has not reported its disk yet, and must not count as full.
     .filter(({ resources }) => (resources as NodeResources | null)?.diskBytes !== undefined)
     .map((node) => withReclaimable(describe(node)));
-  const canReplicate = self !== undefined && describe(self).canReplicate;
+  const { canReplicate = false, devices } = self === undefined ? {} : describe(self);
   return [
-    withReclaimable({ id: peer.id as NodeId, name: peer.name, canReplicate, ...(await spaceAt(peer.dataDir)) }),
+    withReclaimable({
+      id: peer.id as NodeId,
+      name: peer.name,
+      canReplicate,
+      devices,
+      ...(await spaceAt(peer.dataDir)),
+    }),
     ...others.sort((a, b) => b.freeBytes - a.freeBytes),
   ];
 }
