@@ -144,6 +144,7 @@ export function shop(services: Record<string, object> = { db: DB, app: APP }, ve
     report(name);
   }
   return {
+    view,
     ...{ state, run, must, send, step, task, slot, pinOf, g, report },
     ...{ place, backUp, wait, update, finishRollback, latest, applyStep },
     reports: () => ({ ...view(), isAlive: () => true }) as never,

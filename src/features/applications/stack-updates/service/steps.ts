@@ -36,6 +36,7 @@ import {
 } from '../core/plan.ts';
 import { dataElsewhere, isTunnel } from '../core/reach.ts';
 import { activeUpdates, type Edit, endedUpdates, fitted, isAt, RETRIES_VERSION, type Update } from '../model.ts';
+import { takeTurn } from './turns.ts';
 import type { CheckVolumes } from './volume-check.ts';
 import { reportsOf, whyWaiting } from './waiting.ts';
 
@@ -180,6 +181,7 @@ async function prepareEdit(work: Work, edit: Edit): Promise<string | undefined> 
   if (replacing.length > 0) await report(work, 'copying the images to its machines');
   const problem = await deliverImages(work, replacing);
   if (problem !== undefined) return void (await end(work, 'skipped', problem));
+  if (edit.commit !== undefined) await takeTurn(api, stack, signal);
   // An earlier master may have stopped the stack. Its services would otherwise count as stopped by the user.
   if (servicesOf(state(), stack).some(({ id }) => replacementOf(state(), id))) return 'its services are starting again';
   return isStopped(state(), stack) ? 'it is stopped' : await applyVersions(work, specs, basis);
