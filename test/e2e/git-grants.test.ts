@@ -12,9 +12,9 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 
 const WAIT = { timeout: WAIT_MS };
 const plex = (version: number, capabilities = 'NET_ADMIN') => ({
-  'stacks/plex.yml': `services: {app: {image: 'app:1', command: ['${version}'], cap_add: [${capabilities}], oom_score_adj: -500, environment: [GREETING]}}`,
+  'stacks/plex.yml': `services: {app: {image: 'app:1', command: ['${version}'], cap_add: [${capabilities}], oom_score_adj: -500, environment: [GREETING], labels: {task-org.external-data: 'true'}}}`,
 });
-const ACCESS = ['cap_add: NET_ADMIN', 'oom_score_adj: -500'];
+const ACCESS = ['cap_add: NET_ADMIN', 'labels: task-org.external-data=true', 'oom_score_adj: -500'];
 
 describe.skipIf(lacks(...GIT_NEEDS))('a stack with more access than a push', () => {
   let cluster: TestCluster;
@@ -49,7 +49,9 @@ describe.skipIf(lacks(...GIT_NEEDS))('a stack with more access than a push', () 
   it('is linked once --path finds it, and gets no grant unless one is asked for', async () => {
     const add = (path: string) => git('add', 'home', web.url, ...web.flags, '--interval', '1h', '--path', path);
     expect(await add('stacks/*')).toMatchObject({ code: 1, stderr: expect.stringContaining("--path 'stacks/*.yml'") });
-    expect(await add('stacks/*.yml')).toMatchObject({ code: 0, stderr: expect.stringContaining('git grant') });
+    const added = await add('stacks/*.yml');
+    expect(added).toMatchObject({ code: 0, stderr: expect.stringContaining('git grant') });
+    expect(added.stderr).toContain('instead of going back: plex');
     expect(await link()).toMatchObject({ stack: 'plex', state: 'deployed' });
     expect(await push(2)).toMatchObject({ state: 'held', detail: expect.stringContaining(ACCESS[0] ?? '') });
     expect(await git('grant')).toMatchObject({ code: 1, stderr: expect.stringContaining('--yes') });

@@ -61,7 +61,11 @@ export const LinkView = Type.Object({
 });
 export type LinkView = Static<typeof LinkView>;
 
-export const LinkDetail = Type.Object({ ...LinkView.properties, difference: Type.Optional(Type.String()) });
+export const LinkDetail = Type.Object({
+  ...LinkView.properties,
+  difference: Type.Optional(Type.String()),
+  pausesOnFailure: Type.Optional(Type.Boolean({ description: 'a failed update would not be rolled back' })),
+});
 export type LinkDetail = Static<typeof LinkDetail>;
 
 export const GitView = Type.Object({ repositories: Type.Array(RepositoryView), items: Type.Array(LinkView) });

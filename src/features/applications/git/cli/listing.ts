@@ -1,9 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode } from '#model/errors.ts';
+import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { type Column, type ListOptions, note, printList, printWarnings } from '#terminal/output.ts';
-import type { GitView, LinkView, RepositoryView } from '../schemas.ts';
+import type { GitView, LinkDetail, LinkView, RepositoryView } from '../schemas.ts';
 
 const POLL_MS = 300;
 /** A command tolerates a silent peer for this long, because the peer may be restarting. The same goes for a failing comparison. */
@@ -35,6 +36,19 @@ export function printStacks({ repositories, items }: GitView, options: ListOptio
     if (next !== undefined) note(escapeLine(`  next: ${next}`));
   }
   repositories.forEach(printRepositoryProblems);
+}
+
+const PAUSING_SHOWN = 10;
+
+/** Names the stacks that a failed commit would leave paused. */
+export async function notePauses(client: ApiClient, { items }: GitView): Promise<void> {
+  const pausing: string[] = [];
+  for (const { stack } of items)
+    if ((await client.get<LinkDetail>(stackRoute(stack)).catch(() => {}))?.pausesOnFailure) pausing.push(stack);
+  if (pausing.length > 0)
+    note(
+      `After a failed commit, these stacks wait for you instead of going back: ${shortList(pausing, PAUSING_SHOWN)}. task-org git show STACK says why.`,
+    );
 }
 
 export const hasFailed = ({ repositories, items }: GitView): boolean =>

@@ -12,7 +12,7 @@ import type { GitView, RepositoryChange, RepositoryView } from '../schemas.ts';
 import { type EnvironmentOptions, environmentFrom, environmentOptions, repeated } from './environment-options.ts';
 import { offerGrants, printGrants } from './grants.ts';
 import { checkKeyUse, readCertificates, readFlagFile } from './key-files.ts';
-import { fetchGit, hasFailed, printRepositoryProblems, printStacks, untilSettled } from './listing.ts';
+import { fetchGit, hasFailed, notePauses, printRepositoryProblems, printStacks, untilSettled } from './listing.ts';
 import { describePolicy, type PolicyOptions, policyFrom, policyOptions } from './policy-options.ts';
 
 interface SettingOptions extends PolicyOptions, EnvironmentOptions {
@@ -134,13 +134,14 @@ function expectMatches({ repositories, items }: GitView): void {
 async function settle(
   client: ApiClient,
   before: readonly RepositoryView[],
-  options: { grant?: boolean },
+  options: Pick<SettingOptions, 'grant' | 'path'>,
   waits: boolean,
 ): Promise<GitView> {
   const select = only(before.map(({ name }) => name));
   const view = await untilSettled(client, select, waits);
   const isFirst = before.some(({ commit }) => commit === undefined);
   const hasGranted = await offerGrants(client, view, options.grant === true, isFirst);
+  if (isFirst || options.path !== undefined) await notePauses(client, view);
   return hasGranted ? await untilSettled(client, select, waits) : view;
 }
 

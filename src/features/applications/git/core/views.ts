@@ -7,7 +7,7 @@ import {
 } from '#features/applications/stack-updates/core.ts';
 import { activeUpdates, endedUpdates, UPDATE_LIMITS } from '#features/applications/stack-updates/model.ts';
 import { fetchStates, type Link, links, repositories } from '../model.ts';
-import type { LinkView } from '../schemas.ts';
+import type { LinkDetail, LinkView } from '../schemas.ts';
 import { approvalDigest, isDown, linksOf, needsComparison, policyOf } from './link-state.ts';
 
 /** A server may be down for this long, as for its own update, before that counts as a problem. */
@@ -93,9 +93,9 @@ export const viewLink = (state: ClusterState, stack: string, link: Link): LinkVi
 });
 
 /** The view of `git show`. Its further notes take too long to find for every stack of a list. */
-export function viewLinkInDetail(state: ClusterState, stack: string, link: Link): LinkView {
-  const view = viewLink(state, stack, link);
-  return { ...view, notes: [...view.notes, ...pauseWarnings(state, stack)] };
+export function viewLinkInDetail(state: ClusterState, stack: string, link: Link): LinkDetail {
+  const [view, warnings] = [viewLink(state, stack, link), pauseWarnings(state, stack)];
+  return { ...view, notes: [...view.notes, ...warnings], pausesOnFailure: warnings.length > 0 };
 }
 
 export interface GitProblem {
