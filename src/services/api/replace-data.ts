@@ -1,3 +1,4 @@
+import { recordInstant } from '#core/backup/instants.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { membersOf } from '#core/state/groups.ts';
 import {
@@ -13,6 +14,7 @@ import { type DataSetId, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { INSTANTS_VERSION, MAX_INSTANT_SETS } from '#model/instants.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
 import type { RestoreTarget } from '#model/restore-needs.ts';
 import { whySharedVolumesAreBusy } from '#model/shared-volumes.ts';
@@ -43,6 +45,8 @@ export interface DataReplacement {
   readonly targets?: readonly RestoreTarget[];
   /** The targets replace whole volumes although `readsData` is set, so the present files are compared as for any whole restore. */
   readonly isWhole?: boolean;
+  /** The data is a whole stack's. Its state at the stop is recorded as a common instant, and so is the new data if that shows one. */
+  readonly stack?: { readonly isOneInstant: boolean };
   /** The tasks serve no clients, so the work before the stop counts as downtime. */
   readonly isDown?: boolean;
   /** Whether the new data is built from the present data. Writes that cannot be saved are then an error, and else a warning. */
@@ -134,6 +138,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     await retrying(ctx, async () => expectOk(await ctx.driver.readCurrent(), what));
     const commands = await replacement.stage(id, warnings);
     const before = sets.map(newestOf);
+    if (replacement.stack && warnings.length === 0) await markInstant(ctx, sets);
     for (const command of commands) {
       const isCommit = id !== undefined && command === commands.at(-1);
       await propose(isCommit ? { ...command, commits: [...(command.commits ?? []), id] } : command).catch(
@@ -144,6 +149,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
         },
       );
     }
+    if (replacement.stack?.isOneInstant) await markInstant(ctx, sets);
     const items = sets.flatMap((set, i) => {
       const [former, backup] = [before[i], newestOf(set)];
       return backup === undefined ? [] : { set, backup, ...(former !== undefined && former !== backup && { former }) };
@@ -163,6 +169,18 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
       inProgress.delete(id);
     }
   }
+}
+
+/** Records the newest backups of stopped tasks as a common instant. Without it a later plan only warns, so a failure is ignored. */
+async function markInstant(ctx: ApiContext, sets: readonly DataSetId[]): Promise<void> {
+  const state = ctx.driver.peer.state();
+  const backups = sets.flatMap((set) => {
+    const root = newestBackup(state.dataSets.get(set))?.root;
+    return root === undefined ? [] : { set, root };
+  });
+  if (!clusterSupports(state, INSTANTS_VERSION) || backups.length < 2 || backups.length > MAX_INSTANT_SETS) return;
+  const meta = metaOf(ctx);
+  await ctx.driver.propose(recordInstant.create(meta, { at: meta.at, backups }));
 }
 
 const idsOf = (tasks: readonly TaskRecord[]): TaskRecord['id'][] => [...new Set(tasks.map(({ id }) => id))];

@@ -25,6 +25,11 @@ async function restore(...args: string[]) {
   return { plan, ...(await album.foundSince(since)) };
 }
 
+function planOfUndo(output: string): Promise<string> {
+  const flags = /To undo.*task-org restore --stack album (.*)/.exec(output)?.[1] ?? '';
+  return cli('restore', 'album', ...flags.split(' '), '--dry-run');
+}
+
 beforeAll(async () => {
   cluster = await TestCluster.start(2);
   const before = [process.execPath, '-e', `fs.appendFileSync('${hooks}', Date.now() + '\\n')`];
@@ -63,8 +68,12 @@ test('a busy stack on two machines goes back to a routine instant, in which ever
   expect(album.acknowledged.filter((one) => one < instant - 5_000 && !rows.includes(one))).toEqual([]);
   expect(rows.length).toBeGreaterThan(0);
 
-  const undo = /task-org restore --stack album (.*)/.exec(plan.slice(plan.indexOf('To undo')))?.[1] ?? '';
-  expect(await cli('restore', 'album', ...undo.split(' '), '--dry-run')).toContain('at one instant');
+  const now = await cli('restore', 'album', '--at', 'now', '--dry-run');
+  const chosenAt = Date.parse(/at one instant, (.*) \(/.exec(now)?.[1] ?? '');
+  expect(now).not.toContain('from branch');
+  expect(chosenAt).toBeGreaterThan(Date.parse(at));
+
+  expect(await planOfUndo(plan)).toContain('at one instant');
 });
 
 test('an export of the busy stack shows one instant', async () => {
@@ -72,6 +81,7 @@ test('an export of the busy stack shows one instant', async () => {
   await cli('backup', 'export', '--all', '--to', join(album.dir, 'export'), ...source);
   const { plan, rows, withoutFile } = await restore('--from', join(album.dir, 'export'), ...source, '--at', 'now');
   expect(plan).not.toContain('different moments');
+  expect(await planOfUndo(plan)).toContain('at one instant');
   expect(withoutFile).toEqual([]);
   expect(rows.length).toBeGreaterThan(0);
 });

@@ -1,13 +1,11 @@
-import { commonInstants, recordInstant } from '#core/backup/instants.ts';
+import { commonInstants } from '#core/backup/instants.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
-import type { Command } from '#model/commands.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import type { NodeId } from '#model/ids.ts';
-import { INSTANTS_VERSION, MAX_INSTANT_SETS } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
 import { isActive } from '#model/records.ts';
 import { writtenShares } from '#model/shares.ts';
@@ -182,19 +180,6 @@ async function expectMovedVolumes(
     );
 }
 
-/** The last backups of a stack that has stopped show one instant, to which the restore can be undone. */
-function recordStopped(api: ApiContext, slots: readonly SlotData[]): Command[] {
-  const state = api.driver.peer.state();
-  const backups = slots.flatMap(({ id: set }) => {
-    const root = newestBackup(state.dataSets.get(set))?.root;
-    return root === undefined ? [] : { set, root };
-  });
-  const isPossible =
-    clusterSupports(state, INSTANTS_VERSION) && backups.length > 1 && backups.length <= MAX_INSTANT_SETS;
-  const meta = metaOf(api);
-  return isPossible ? [recordInstant.create(meta, { at: meta.at, backups })] : [];
-}
-
 async function restoreStack(
   api: ApiContext,
   name: string,
@@ -224,6 +209,7 @@ async function restoreStack(
   });
   for (const slot of slots)
     await expectMovedVolumes(api, name, slot, choices.find(({ set }) => set === slot.id)?.root, partsIn);
+  const instants = commonInstants(slots.map(({ set }) => set));
   return await replaceData(api, {
     what: `restore of stack ${name}`,
     kind: 'restore',
@@ -231,9 +217,7 @@ async function restoreStack(
     sets: slots.map(({ id }) => id),
     targets: choices,
     readsData: false,
-    stage: (_id, unsaved) => [
-      ...(unsaved.length === 0 ? recordStopped(api, slots) : []),
-      chooseBackups.create(metaOf(api), { choices }),
-    ],
+    stack: { isOneInstant: instants.some(({ roots }) => choices.every(({ root }, i) => root === roots[i])) },
+    stage: () => [chooseBackups.create(metaOf(api), { choices })],
   });
 }

@@ -57,6 +57,7 @@ export async function switchData(
     sets: sets.map(({ set }) => set),
     targets,
     readsData: false,
+    ...(stack !== undefined && { stack: { isOneInstant: new Set(sets.map(({ at }) => at)).size === 1 } }),
     // The second round sends nothing new. It renews the holders' pins, which last only minutes without a record.
     stage: async () => commit(ctx, await storeAll(), signal),
   });

@@ -44,6 +44,11 @@ export function instantAt(history: StackHistory, atMs: number): Instant | undefi
     );
   }
   if (last === undefined || isPresentData(history, separate)) return undefined;
+  // A restore has set that data aside, and the stack has had no instant since.
+  const isSetAside = items.some(({ kept }, i) =>
+    kept.some(({ id, kind }) => kind === 'branch' && id === last.backups[i]),
+  );
+  if (isSetAside && last === instants.at(-1)) return undefined;
   // Retention prefers instants, so a much later routine backup means that the stack had none for a while.
   const isOutdated = laterThan(history, last, atMs).some(
     ({ at, pinned, held }) => !pinned && held === undefined && at - last.at > NEAR_INSTANT_MS,
