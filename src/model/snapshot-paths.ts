@@ -46,6 +46,9 @@ export const Version = Type.Object({
   ...FileView.properties,
   backup: Text('a snapshot that has this version'),
   lastSeen: SnapshotView,
+  extraEntries: Type.Optional(
+    Type.Integer({ description: "among a folder's versions: how many of its entries the first version lacks" }),
+  ),
 });
 export type Version = Static<typeof Version>;
 

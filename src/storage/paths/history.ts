@@ -41,9 +41,24 @@ async function visit(
   return errors.length === 0 ? [] : [`${errors.length} of the backups could not be searched: ${errors[0]}`];
 }
 
+/** How many more entries that `latest` lacks are in `older` than in `newer`. The cost follows the changes between those two. */
+async function extraGained(
+  older: SnapshotReader,
+  newer: SnapshotReader,
+  latest: SnapshotReader,
+  path: string,
+): Promise<number> {
+  let gained = 0;
+  for await (const one of differences(older, newer, path))
+    if (one.change !== 'changed' && !(await lookUp(latest, one.path))) gained += one.change === 'removed' ? 1 : -1;
+  return gained;
+}
+
 export async function versions(snapshots: readonly OpenSnapshot[], path: string): Promise<Versions> {
   const items: (Version & TreeEntry)[] = [];
+  let latest: SnapshotReader | undefined;
   let previous: SnapshotReader | undefined;
+  let extraEntries = 0;
   const warnings = await visit(snapshots, async ({ view, reader }) => {
     const entry = await lookUp(reader, path);
     if (entry === undefined) return;
@@ -51,7 +66,10 @@ export async function versions(snapshots: readonly OpenSnapshot[], path: string)
       entry.kind === 'directory'
         ? previous && (await differences(reader, previous, path).next()).done && items.at(-1)
         : items.find((one) => isSameVersion(one, entry));
-    if (!same) items.push({ ...entry, backup: view.id, lastSeen: view });
+    latest ??= reader;
+    if (entry.kind !== 'directory') extraEntries = 0;
+    else if (previous && !same) extraEntries += await extraGained(reader, previous, latest, path);
+    if (!same) items.push({ ...entry, backup: view.id, lastSeen: view, ...(extraEntries > 0 && { extraEntries }) });
     else if (view.kind === 'backup' && same.modifiedAt === entry.modifiedAt) same.backup = view.id;
     previous = reader;
   });

@@ -1,3 +1,4 @@
+import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FileView, RestorePlan } from '#features/data/backup-files/schemas.ts';
 import {
@@ -166,10 +167,13 @@ export function RestoreFiles({
   all,
   label = 'Put back',
   onDone,
+  children,
 }: {
   all: Several;
   label?: string;
   onDone?: () => void;
+  /** Shown above the plan. */
+  children?: ComponentChildren;
 }) {
   const [{ set, name }] = all;
   const [progress, setProgress] = useState('');
@@ -192,6 +196,7 @@ export function RestoreFiles({
   };
   return (
     <Action label={label} done={all.length > 1 ? `${all.length} entries are back` : `${name} is back`} run={run}>
+      {children}
       <Plan all={all} />
       {progress && <p role="status">Restoring: {progress}</p>}
     </Action>

@@ -9,6 +9,7 @@ import type {
   Version,
   Versions,
 } from '#features/data/backup-files/schemas.ts';
+import { describeFuller, fullerVersions } from '#features/data/backup-files/text.ts';
 import { DownloadFile, dataChanges, describeFile, isPicture, RestoreFiles } from '../components/file-actions.tsx';
 import { FileRow, type Row, SelectAll } from '../components/file-rows.tsx';
 import { Empty, Loaded, Notice } from '../components/layout.tsx';
@@ -160,6 +161,18 @@ export function Contents(place: Place) {
   );
 }
 
+/** Warns that the last version of a deleted folder lacks entries of earlier ones. */
+function FullerVersions({ set, path }: Pick<Place, 'set' | 'path'>) {
+  const [offsite] = useParam('offsite');
+  const { data } = useFiles<Versions>(set, 'versions', { path, offsite });
+  return fullerVersions(data?.items ?? []).map((one) => (
+    <Notice key={one.backup}>
+      The {describeFuller(one, backupTime(one.lastSeen))}.{' '}
+      <a href={linkTo({ path, backup: one.backup, view: '', q: '' })}>Open that version</a>
+    </Notice>
+  ));
+}
+
 export function History({ what, ...place }: Place & { what: 'versions' | 'deleted' }) {
   const { set, path } = place;
   const [offsite] = useParam('offsite');
@@ -174,7 +187,11 @@ export function History({ what, ...place }: Place & { what: 'versions' | 'delete
     const actions = (
       <>
         {!isDeleted && <DownloadFile {...chosen} />}
-        {!newest && <RestoreFiles all={[chosen]} />}
+        {!newest && (
+          <RestoreFiles all={[chosen]}>
+            {isDeleted && file.kind === 'directory' && <FullerVersions set={set} path={file.path} />}
+          </RestoreFiles>
+        )}
       </>
     );
     return { ...chosen, name, note, actions, isSelectable: isDeleted };

@@ -76,6 +76,21 @@ test('a missing folder comes back while the task runs, and a name that it has ta
   expect(await ok('restore plain')).toContain(backup);
 });
 
+test('a folder whose deletion spanned a backup comes with a warning, whose command gets the rest', async () => {
+  await cluster.fleet.submit(sleeper('halved', { ...ON_NODE1, volumes: ['data:/data'] }));
+  await cluster.untilRunning(2, 'halved');
+  const data = join(cluster.dataDir(1), 'volumes/halved.0/data');
+  addAlbum(data);
+  for (const path of ['album/trip', 'album']) {
+    await backUp('halved');
+    fs.rmSync(join(data, path), { recursive: true });
+  }
+  const said = await ok('restore -y halved:/data/album');
+  expect(said).toMatch(/has 2 entries in this folder that this restore lacks.* is back, without the entries/s);
+  expect(await ok(`${/that version: task-org (.*)/.exec(said)?.[1]} -y`)).toContain('/data/album is back.');
+  expect(fs.statSync(join(data, 'album/trip/cat')).size).toBe(200_000);
+});
+
 test('a restored file leaves the deleted entries on every peer while backups fail, and returns with its next deletion', async () => {
   const blocked = join(cluster.dir, 'backups-blocked');
   const backup = { ...ON_NODE1.backup, before: ['test', '!', '-e', blocked] };

@@ -3,6 +3,7 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
+import { fullerVersions } from '#features/data/backup-files/text.ts';
 import { extract, graft } from '#storage/paths/graft.ts';
 import { deleted, versions } from '#storage/paths/history.ts';
 import { contents, differences, entries, lookUp, planRestore } from '#storage/paths/queries.ts';
@@ -296,4 +297,25 @@ it('leaves what was restored since the newest backup out of the deleted entries'
   expect(await after('work/trip', '1')).toEqual(['work/cat']);
   expect(await after('work/trip', '2')).toEqual(['work/cat', 'work/trip/b']);
   expect(await after('work/trip/b', '1')).toEqual(['work/cat', 'work/trip/a']);
+});
+
+/** Backups with these files, the newest first. */
+const historyOf = (states: string[][]) =>
+  Promise.all(
+    states.map(async (names, i) => ({
+      reader: await snapshot(treeOf(Object.fromEntries(names.map((name) => [name, ''])))),
+      view: { id: `${i}`, kind: 'backup', at: -i, newest: i === 0 } as const,
+    })),
+  );
+
+it("finds the earlier versions that have entries which a folder's last version lacks", async () => {
+  async function fuller(...states: string[]): Promise<string[]> {
+    const history = await historyOf(states.map((letters) => [...letters].map((name) => `trip/${name}`)));
+    const { items } = await versions(history, 'work/trip');
+    return fullerVersions(items).map(({ backup, extraEntries }) => `${backup} has ${extraEntries}`);
+  }
+  expect(await fuller('', 'abc', 'ab', '', 'a')).toEqual([]);
+  expect(await fuller('', 'd', 'cdt', 'abcd', 'ab')).toEqual(['3 has 3']);
+  expect(await fuller('', 'c', 'abc', '', 'c', 'abc')).toEqual(['2 has 2']);
+  expect(await fuller('c', 'abc', 'a', 'wxyz')).toEqual(['1 has 2', '3 has 4']);
 });

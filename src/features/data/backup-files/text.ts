@@ -1,5 +1,5 @@
 import { describeCost, describeDiffering } from '#model/restore-cost-text.ts';
-import type { MountPoint, RestorePlan, RestoreRequest } from './schemas.ts';
+import type { MountPoint, RestorePlan, RestoreRequest, Version } from './schemas.ts';
 
 export { MAX_SELECTED } from './limits.ts';
 export { withRestoreProgress } from './progress.ts';
@@ -45,6 +45,22 @@ export function describeKept({ kept = [], counts }: RestorePlan, planned: number
       : `${counts.added} of the entries ${counts.added === 1 ? 'is' : 'are'} back`;
   return `${added}. The application has created or changed ${names} meanwhile, and its version was kept.`;
 }
+
+/**
+ * The earlier versions of a folder that have entries which its last version lacks, as when a backup ran during its deletion.
+ * It returns at most two: the nearest at which their number peaks, and the one that has the most.
+ */
+export function fullerVersions([last, ...others]: readonly Version[]): Version[] {
+  if (last?.kind !== 'directory') return [];
+  const earlier = others.filter(({ lastSeen }) => lastSeen.at < last.lastSeen.at);
+  const counts = earlier.map(({ extraEntries = 0 }) => extraEntries);
+  const peak = counts.find((count, i) => count > (counts[i + 1] ?? 0));
+  if (peak === undefined) return [];
+  return earlier.filter((_, i) => i === counts.indexOf(peak) || i === counts.indexOf(Math.max(...counts)));
+}
+
+export const describeFuller = ({ extraEntries }: Version, time: string): string =>
+  `backup from ${time} has ${extraEntries} ${extraEntries === 1 ? 'entry' : 'entries'} in this folder that this restore lacks`;
 
 export const RESTORE_VERBS = { added: 'add', changed: 'replace', removed: 'delete' } as const;
 

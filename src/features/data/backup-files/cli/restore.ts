@@ -7,15 +7,17 @@ import { restoreCommandLine } from '#model/restore-command.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { note, print, printWarnings } from '#terminal/output.ts';
+import { note, print, printWarnings, shortId, time } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
 import { withRestoreProgress } from '../progress.ts';
 import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
 import {
   changesAnything,
   confirmationOf,
+  describeFuller,
   describeKept,
   describePlan,
+  fullerVersions,
   readAgain,
   RESTORE_VERBS,
   splitsDatabase,
@@ -39,10 +41,22 @@ function pathPlace(client: ApiClient, text: string): Place {
   });
 }
 
-async function lastVersion({ get, path }: Place, { offsite }: Flags): Promise<Version> {
+/** `omissions` are warnings about the entries of a folder that only earlier backups have. */
+type LastVersion = Version & { readonly omissions: readonly string[] };
+
+function describeOmission({ task, path }: Place, version: Version): string {
+  const { backup, lastSeen } = version;
+  const id = lastSeen.kind === 'offsite' ? backup : shortId(backup);
+  const command = `task-org restore ${quoteWord(`${task}:${path}`)} --backup ${id}`;
+  return `the ${describeFuller(version, time(completedAt(lastSeen)))}. To restore that version: ${command}`;
+}
+
+async function lastVersion(place: Place, { offsite }: Flags): Promise<LastVersion> {
+  const { get, path } = place;
   const { items, warnings } = await get<Versions>('versions', { path, offsite });
   printWarnings(warnings);
-  if (items[0] !== undefined) return items[0];
+  const omissions = fullerVersions(items).map((one) => describeOmission(place, one));
+  if (items[0] !== undefined) return { ...items[0], omissions };
   const { set, items: all } = await get<Snapshots>('snapshots', { offsite });
   if (all.length === 0 && !offsite) throw noBackup(set);
   const newest = Math.max(...all.map(completedAt));
@@ -52,17 +66,24 @@ async function lastVersion({ get, path }: Place, { offsite }: Flags): Promise<Ve
   });
 }
 
-async function show(place: Place, plan: RestorePlan, { backup }: Request): Promise<void> {
+async function show(place: Place, plan: RestorePlan, { backup }: Request, last?: LastVersion): Promise<void> {
   // The cluster may have no backup of a task whose history is off-site.
   const { mountPoints } = await volumesIn(place, backup.includes('@') ? backup : undefined);
   for (const one of plan.items)
     print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
   note(escapeLine(describePlan(plan)));
-  printWarnings(plan.warnings);
+  printWarnings([...plan.warnings, ...(last?.omissions ?? [])]);
 }
 
 /** Asks, restores, and returns once the tasks run on the data. */
-async function carryOut(place: Place, text: string, plan: RestorePlan, request: Request, flags: Flags): Promise<void> {
+async function carryOut(
+  place: Place,
+  text: string,
+  plan: RestorePlan,
+  request: Request,
+  flags: Flags,
+  last?: LastVersion,
+): Promise<void> {
   // A plan without changes has a warning only if it may be incomplete.
   if (flags.dryRun || (!changesAnything(plan) && plan.warnings.length === 0)) return;
   await confirm('Go on?', flags.yes);
@@ -82,24 +103,21 @@ async function carryOut(place: Place, text: string, plan: RestorePlan, request: 
   if (!done.isLive && !(await awaitData(place.client, [done])) && done.restarts.length === 0) return;
   for (const name of done.restarts)
     await untilTask(place.client, name, { until: 'running', timeoutMs: START_MS, onProgress: note });
-  note(`${place.path} is back.`);
+  note(`${place.path} is back${last?.omissions.length ? ', without the entries that only earlier backups have' : ''}.`);
 }
 
 export async function restoreWithRestart(client: ApiClient, text: string, flags: Flags): Promise<void> {
   const place = pathPlace(client, text);
-  let backup = await chooseSnapshot(place, flags);
-  if (backup === undefined) {
-    const last = await lastVersion(place, flags);
-    if (last.lastSeen.newest)
-      throw new TaskOrgError('invalid_input', `${place.path} exists, so choose a version with --backup or --at`, {
-        hint: `task-org volume files --versions ${text}`,
-      });
-    backup = last.backup;
-  }
-  const request = { backup, ...(flags.delete && { delete: true }) };
+  const chosen = await chooseSnapshot(place, flags);
+  const last = chosen === undefined ? await lastVersion(place, flags) : undefined;
+  if (last?.lastSeen.newest)
+    throw new TaskOrgError('invalid_input', `${place.path} exists, so choose a version with --backup or --at`, {
+      hint: `task-org volume files --versions ${text}`,
+    });
+  const request = { backup: last?.backup ?? chosen ?? '', ...(flags.delete && { delete: true }) };
   const plan = await post(place, { ...request, dryRun: true });
-  await show(place, plan, request);
-  await carryOut(place, text, plan, { ...request, ...readAgain(plan) }, flags);
+  await show(place, plan, request, last);
+  await carryOut(place, text, plan, { ...request, ...readAgain(plan) }, flags, last);
 }
 
 /**
@@ -123,7 +141,7 @@ export async function restorePath(
   if (last && !plan.items.some(({ change, path }) => change === 'added' && path === last.path)) return 'needs-version';
   if (splitsDatabase(plan) && !flags.partOfDatabase) {
     if (!flags.wholeDatabase) {
-      await show(place, plan, request);
+      await show(place, plan, request, last);
       if (flags.dryRun) return [];
       if (flags.yes || process.stdin.isTTY !== true)
         throw new TaskOrgError('refused', `nothing was changed: this would restore only a part of a database`, {
@@ -135,7 +153,7 @@ export async function restorePath(
     request = { ...request, backup: last?.lastSeen.id ?? request.backup, wholeDatabases: true };
     plan = await post(place, { ...request, dryRun: true });
   }
-  await show(place, plan, request);
-  await carryOut(place, text, plan, { ...request, ...confirmationOf(plan) }, flags);
+  await show(place, plan, request, last);
+  await carryOut(place, text, plan, { ...request, ...confirmationOf(plan) }, flags, last);
   return flags.dryRun || !changesAnything(plan) ? [] : plan.restarts;
 }
