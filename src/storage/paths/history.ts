@@ -91,8 +91,8 @@ async function sourceOf(
 }
 
 /**
- * The last version of each entry below a path that the present data lacks, latest first. A folder stands for the entries that
- * went with it. Each snapshot is compared with the one before it in the list, so the cost follows the changes.
+ * The last version of each entry below a path that the present data lacks, latest first. A folder stands for all that it
+ * ever held. Each snapshot is compared with the one before it in the list, so the cost follows the changes.
  * With `paging.sort`, it returns one page in that order. What has been `restored` counts as present.
  */
 export async function deleted(
@@ -102,7 +102,7 @@ export async function deleted(
   restored: readonly Restored[] = [],
 ): Promise<Versions> {
   if (present === undefined) return { items: [], warnings: [] };
-  const [found, unchanged] = [new Set<string>(), new Set<string>()];
+  const [found, folders, unchanged] = [new Set<string>(), new Set<string>(), new Set<string>()];
   const items: Version[] = [];
   const page = paging.sort ? sortedPage<Version>(paging) : { add: items.push.bind(items), result: () => ({ items }) };
   const most = paging.sort ? MAX_SORTED : PAGE_ROWS.most;
@@ -113,7 +113,11 @@ export async function deleted(
     for await (const { change, ...entry } of differences(reader, previous, path)) {
       if (found.size >= most) return;
       if (isBelow(entry.path, listed)) continue;
-      for (let at = entry.path; at !== '.'; at = posix.dirname(at)) unchanged.delete(at);
+      for (let at = entry.path; at !== '.'; at = posix.dirname(at)) {
+        unchanged.delete(at);
+        if (folders.has(at)) listed = at;
+      }
+      if (isBelow(entry.path, listed)) continue;
       if (change !== 'removed' || found.has(entry.path) || (await lookUp(present.reader, entry.path))) continue;
       const source = await sourceOf(entry.path, restored, others);
       if (source !== undefined) {
@@ -123,6 +127,7 @@ export async function deleted(
       }
       page.add({ ...entry, backup: view.id, lastSeen: view });
       for (const paths of [found, unchanged]) paths.add(entry.path);
+      if (entry.kind === 'directory') folders.add(entry.path);
       listed = entry.path;
     }
     if (view.kind === 'backup')

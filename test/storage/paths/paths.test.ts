@@ -273,7 +273,7 @@ it('finds versions and deleted entries, and says when a backup cannot be read', 
   expect(
     found.map(({ items }) => items.map(({ path, lastSeen, backup }) => `${path} ${lastSeen.id} ${backup}`)),
   ).toEqual([
-    ['work/cat 1 2', 'work/trip 1 1', 'work/trip/b 2 2'],
+    ['work/cat 1 2', 'work/trip 1 1'],
     ['work/cat 1 2', 'work/cat 3 3'],
     ['work/trip 1 1', 'work/trip 2 2'],
   ]);
@@ -318,4 +318,11 @@ it("finds the earlier versions that have entries which a folder's last version l
   expect(await fuller('', 'd', 'cdt', 'abcd', 'ab')).toEqual(['3 has 3']);
   expect(await fuller('', 'c', 'abc', '', 'c', 'abc')).toEqual(['2 has 2']);
   expect(await fuller('c', 'abc', 'a', 'wxyz')).toEqual(['1 has 2', '3 has 4']);
+});
+
+it('lists a missing folder once, however often it was deleted and restored', async () => {
+  const whole = ['trip/a', 'trip/b', 'trip/day/c'];
+  const history = await historyOf([[], ['trip/b'], whole, [], [...whole, 'trip!'], [], whole]);
+  const { items } = await deleted(history, 'work');
+  expect(items.map(({ path, backup }) => `${path} ${backup}`)).toEqual(['work/trip 1', 'work/trip! 4']);
 });
