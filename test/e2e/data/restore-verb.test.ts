@@ -142,6 +142,8 @@ test('the error for a path that a backup lacks names the cause, and the path as 
 
   await backUp('young');
   expect(await refusal(`${restore} --backup ${first}`)).toContain('the backup has no /data/a');
+  expect(await refusal('restore young:volume/other/a --at now')).toContain('the backup has no volume/other/a');
+  expect((await run('restore young:trip --at now')).stderr).toContain("such as /data/file, found 'trip'");
   expect(await refusal(`volume cp --backup ${first} young:/data/a ${cluster.dir}`)).toContain('--versions');
 });
 

@@ -16,7 +16,7 @@ import type { OffsiteReader } from '#features/data/offsite/service.ts';
 import * as Schemas from './schemas.ts';
 import { METHOD_ACTIVITY } from './service/activity.ts';
 import { LiveRestores, METHOD_ADD_MISSING } from './service/live-restore.ts';
-import { findPlace, mountPointsOf, mountsOf } from './service/places.ts';
+import { expectInVolume, findPlace, mountPointsOf, mountsOf } from './service/places.ts';
 import { type FilesContext, restorePaths } from './service/restore.ts';
 import { Snapshots } from './service/snapshots.ts';
 import { hasPictureName } from './text.ts';
@@ -33,12 +33,7 @@ function listingRoutes(app: Routes, ctx: FilesContext): void {
   /** Throws invalid_input for a path outside the volumes, or for a cursor of another listing. */
   function findPath(volume: string, query: { readonly path?: string; readonly after?: string }) {
     const place = findPlace(peer, volume, query.path);
-    if (!/^(work|layer|volume\/[^/]+)(\/|$)/.test(place.path))
-      throw new TaskOrgError(
-        'invalid_input',
-        `path: expected one in a volume, such as /data/file, found '${query.path}'`,
-        { hint: `task-org volume files ${volume} lists the volumes` },
-      );
+    expectInVolume(volume, place.path, query.path);
     if (!isBelow(query.after ?? place.path, place.path))
       throw new TaskOrgError('invalid_input', "after: expected the previous page's next");
     return place;

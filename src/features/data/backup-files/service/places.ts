@@ -32,6 +32,14 @@ export function findPlace(peer: Peer, volume: string, text = ''): { slot: SlotDa
   };
 }
 
+/** Throws invalid_input unless `path`, which `findPlace` made of `given`, can name a user's file. */
+export function expectInVolume(volume: string, path: string, given = ''): void {
+  if (/^(work|layer|volume\/[^/]+)(\/|$)/.test(path)) return;
+  throw new TaskOrgError('invalid_input', `path: expected one in a volume, such as /data/file, found '${given}'`, {
+    hint: `task-org volume files ${volume} lists the volumes`,
+  });
+}
+
 /** The tasks that use a slot's data. The owner of a stack's group only holds it. */
 export function usersOf(peer: Peer, { task }: SlotData): TaskRecord[] {
   if (task === undefined) return [];

@@ -18,7 +18,7 @@ import type { RestorePlan, RestoreRequest } from '../schemas.ts';
 import { changesAnything, nestedIn } from '../text.ts';
 import { planLive } from './live-plan.ts';
 import type { LiveRestores } from './live-restore.ts';
-import { findPlace, mountPointsOf, usersOf } from './places.ts';
+import { expectInVolume, findPlace, mountPointsOf, usersOf } from './places.ts';
 import { type PresentFiles, readPresentFiles, withPresentFiles } from './present-files.ts';
 import { mergePlans, type Selected, withoutOverlaps } from './selection.ts';
 import type { Snapshots } from './snapshots.ts';
@@ -83,10 +83,12 @@ export async function restorePaths(
       source: await snapshots.find(slot, backup, signal),
     });
   const selected = withoutOverlaps(wanted);
-  // A plan would also refuse a missing path, but by its name in the backup.
-  for (const { given, path, source } of selected)
-    if (given !== path && (await snapshots.call('lookUp', [source], { path }, signal)) === undefined)
-      throw noSuchPath(given);
+  // A plan would also refuse a missing path, but by its name in the backup, or as a volume that the task has lost.
+  for (const { given, path, source } of selected) {
+    if (await snapshots.call('lookUp', [source], { path }, signal)) continue;
+    expectInVolume(volume, path, given);
+    throw noSuchPath(given);
+  }
   const points = mountPointsOf(peer, slot);
   const nested = selected.flatMap(({ path }) => nestedIn(path, points)).map(({ at }) => at);
   const live = await planLive(ctx, slot, selected, request, signal);
