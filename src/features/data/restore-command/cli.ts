@@ -81,7 +81,7 @@ export function restoreCommand(program: Command, loadRestores: () => Promise<Fea
   clientAction(command, async (client: ApiClient, name: string | undefined, flags: Flags) => {
     // The first argument is as it was typed, and `name` has a service's task in its place.
     const request = readRequest(name, command.args[0], flags);
-    explainInterrupt(flags);
+    if (request.kind !== 'path') explainInterrupt(flags);
     const task = request.kind === 'path' ? request.text.split(':')[0] : (request.names?.task ?? request.names?.stack);
     if (task !== undefined && !(await recallFromTrash(client, task, flags))) return;
     if (request.kind === 'path') await restoreOnePath(client, request.text, flags);

@@ -3,6 +3,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { getWithRetry, untilTask } from '#client/wait.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
+import { quoteWord } from '#model/shell-words.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { type Listing, note, printWarnings } from '#terminal/output.ts';
 import { type RestoreOptions, stateBefore, undoCommand } from '#terminal/replaced-data.ts';
@@ -73,14 +74,19 @@ export async function untilRunning(client: ApiClient, subject: Subject): Promise
   note(`${subject.name} runs on the restored data.`);
 }
 
-/** Says what Ctrl-C leaves behind, and then lets it end the program. */
-export function explainInterrupt({ trash }: Flags): void {
+/** Says what Ctrl-C leaves behind, and then lets it end the program. `path` is a TASK:PATH that the peers fetch themselves. */
+export function explainInterrupt({ trash }: Flags, path?: string): void {
   process.once('SIGINT', () => {
-    note(
-      trash !== undefined
-        ? 'Interrupted. A confirmed restore goes on once the present tasks have stopped, which takes their final backup; task-org events shows its end.'
-        : 'Interrupted. A download is given up, but a restore that has begun to stop tasks goes on; see task-org operation ls.',
-    );
+    if (path !== undefined)
+      note(
+        `Interrupted. A restore that has begun goes on in the cluster; task-org volume files ${quoteWord(path)} shows the result.`,
+      );
+    else
+      note(
+        trash !== undefined
+          ? 'Interrupted. A confirmed restore goes on once the present tasks have stopped, which takes their final backup; task-org events shows its end.'
+          : 'Interrupted. A download is given up, but a restore that has begun to stop tasks goes on; see task-org operation ls.',
+      );
     process.kill(process.pid, 'SIGINT');
   });
 }

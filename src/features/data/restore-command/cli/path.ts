@@ -6,7 +6,7 @@ import { quoteWord } from '#model/shell-words.ts';
 import { note } from '#terminal/output.ts';
 import { askForChoice, namesLike } from './choices.ts';
 import { withSnapshot } from './from-snapshot.ts';
-import { optionsOf, untilHealthy, untilRunning } from './outcome.ts';
+import { explainInterrupt, optionsOf, untilHealthy, untilRunning } from './outcome.ts';
 import { type Flags, hasSourceFlags, invalid } from './request.ts';
 
 // One file or folder.
@@ -47,7 +47,9 @@ async function requireTask(client: ApiClient, name: string): Promise<void> {
 export async function restoreOnePath(client: ApiClient, text: string, given: Flags): Promise<void> {
   const task = text.slice(0, text.indexOf(':'));
   await requireTask(client, task);
-  if (!(await isReadByPeers(client, given))) return restoreFromLocation(client, text, given);
+  const isByPeers = await isReadByPeers(client, given);
+  explainInterrupt(given, isByPeers ? text : undefined);
+  if (!isByPeers) return restoreFromLocation(client, text, given);
   const flags = { ...given, ...(given.from !== undefined && { offsite: true as const }) };
   const restarted = await restorePath(client, text, flags);
   if (restarted !== 'needs-version') {
