@@ -284,6 +284,23 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await page.unrouteAll();
   });
 
+  it('warns that a folder whose deletion spanned a backup would return in part, and links to the whole', async () => {
+    for (const name of ['a', 'b', 'c']) write(`spanned/hol/${name}`, name);
+    for (const path of ['hol/a', 'hol']) {
+      await backUp();
+      fs.rmSync(join(data, 'spanned', path), { recursive: true });
+    }
+    await backUp();
+    await open('spanned', 'view=deleted');
+    await expect.poll(names, WAIT).toEqual([expect.stringContaining('hol')]);
+    await press('Put back');
+    await see('has 1 entry in this folder that this restore lacks');
+    await page.getByRole('link', { name: 'Open that version' }).click();
+    await press('Put back folder');
+    await see('adds 4 entries');
+    await page.keyboard.press('Escape');
+  });
+
   it('sorts, compares two versions of a text, and restores from two backups with one restart', async () => {
     const text = (word: string) => `<script>throw new Error('ran')</script>\nbuy ${word}\n`;
     const files = {
