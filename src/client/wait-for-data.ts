@@ -12,12 +12,27 @@ const IDLE_MS = 30_000;
 const hasStarted = ({ state, startedAt, exitCode }: SlotView): boolean =>
   state === 'running' || state === 'finished' || startedAt !== null || exitCode !== null;
 
+type TaskReader = (name: string) => Promise<TaskView | undefined>;
+
+/** The stopped task that this one waits for, directly or through other tasks. */
+export async function stoppedDependency(readTask: TaskReader, task: TaskView): Promise<string | undefined> {
+  const seen = new Set<string>();
+  for (let one: TaskView | undefined = task; one !== undefined; ) {
+    const [cause] = one.slots.flatMap((slot) => (slot.cause?.kind === 'dependency' ? slot.cause : []));
+    if (cause === undefined || seen.has(cause.task)) break;
+    seen.add(cause.task);
+    one = await readTask(cause.task);
+    if (cause.isBlocked && one?.desired === 'stopped') return cause.task;
+  }
+  return undefined;
+}
+
 /**
  * Waits until the replicas of these data sets (TASK.SLOT) have started on their restored data, however long that data takes to
  * write. Returns a sentence for each that has not started. Throws runtime_failed if a machine cannot write the data.
  */
 export async function untilStartedOnData(
-  readTask: (name: string) => Promise<TaskView | undefined>,
+  readTask: TaskReader,
   sets: readonly string[],
   onProgress: (text: string) => void,
 ): Promise<string[]> {
@@ -35,6 +50,11 @@ export async function untilStartedOnData(
       }
       const kind = slot.cause?.kind;
       if (kind !== 'filling' && kind !== 'fill-failed' && hasStarted(slot)) break;
+      const stopped = await stoppedDependency(readTask, task);
+      if (stopped !== undefined) {
+        notStarted.push(`${set} waits for a stopped task, and gets the data after task-org start ${stopped}.`);
+        break;
+      }
       // The cause of a failure stays during the next attempt.
       const hasFailed = kind === 'fill-failed' && slot.state !== 'starting';
       if (hasFailed) failedAt = Math.min(failedAt, Date.now());

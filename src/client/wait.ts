@@ -22,6 +22,11 @@ export interface TaskWaitOptions extends WaitOptions {
   readonly until?: 'ended' | 'running';
 }
 
+interface InspectedWait extends TaskWaitOptions {
+  /** Called with each state that does not end the wait. It throws to give up. */
+  readonly inspect?: (task: TaskView) => Promise<void>;
+}
+
 /** Not from node:timers, because the page bundles this file. The next request notices an abort. */
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -68,7 +73,7 @@ async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolea
 export async function untilTask(
   client: ApiClient,
   nameOrId: string,
-  { until = 'ended', timeoutMs = Infinity, signal, onProgress }: TaskWaitOptions,
+  { until = 'ended', timeoutMs = Infinity, signal, onProgress, inspect }: InspectedWait,
   recordWaitMs = Infinity,
 ): Promise<TaskView | undefined> {
   const startedAt = Date.now();
@@ -96,6 +101,7 @@ export async function untilTask(
       throw new TaskOrgError('runtime_failed', `task ${task.name} failed: ${task.error}`, {
         hint: `task-org logs ${task.name}`,
       });
+    if (task) await inspect?.(task);
     const name = task?.name ?? id;
     const words = task ? `${task.state}${task.error ? `: ${task.error}` : ''}` : 'waiting for the record';
     if (words !== shown) onProgress?.(`${name}: ${words}`);

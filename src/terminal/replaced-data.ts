@@ -1,15 +1,13 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { untilStartedOnData } from '#client/wait-for-data.ts';
-import { getWithRetry } from '#client/wait.ts';
-import { ignoreNotFound } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import { describeCost, describeUnread } from '#model/restore-cost-text.ts';
 import type { RestoreCost } from '#model/restore-needs.ts';
 import { escapeLine } from '#model/terminal-text.ts';
-import type { TaskView } from '#services/api/schemas.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import { note, print, printWarnings, shortId } from './output.ts';
+import { taskReader } from './stopped-dependencies.ts';
 import { verifyPresent } from './verify-option.ts';
 
 /** A stack with all of its data sets. */
@@ -108,15 +106,13 @@ export async function awaitData(
   items: readonly { readonly set: string }[],
   lastLine?: string,
 ): Promise<boolean> {
-  const read = (name: string) =>
-    getWithRetry<TaskView>(client, `/v1/tasks/${encodeURIComponent(name)}`, Infinity, undefined).catch(ignoreNotFound);
   let hasPrinted = false;
   const tell = (text: string): void => {
     hasPrinted = true;
     note(escapeLine(text));
   };
   const notStarted = await untilStartedOnData(
-    read,
+    taskReader(client),
     items.map(({ set }) => set),
     tell,
   );

@@ -167,6 +167,22 @@ test('the plan says that large data is not read, and --verify reads it while the
   await ok('rm -fv large');
 });
 
+test('a restore warns that a stopped dependency keeps its task down, and then names the command that starts it', async () => {
+  await cluster.fleet.submit(sleeper('store', ON_NODE1));
+  await cluster.fleet.submit(
+    sleeper('front', { ...ON_NODE1, volumes: ['data:/data'], dependsOn: [{ task: 'store' }] }),
+  );
+  await cluster.untilRunning(2, 'front');
+  const restore = `restore front --backup ${await backUp('front')}`;
+  expect(await ok(`${restore} --dry-run`)).not.toContain('cannot start');
+  await ok('stop store');
+  const { code, stderr } = await run(`${restore} -y`);
+  expect(stderr).toMatch(/warning: front cannot start again while store is stopped.*Hint: task-org start store\n$/s);
+  expect(code).toBe(1);
+  await ok('start store');
+  await cluster.untilRunning(2, 'front');
+});
+
 test.skipIf(lacks('program:sqlite3'))("SQLite's main file is restored only together with its log", async () => {
   await cluster.fleet.submit(sleeper('notes', { ...ON_NODE1, volumes: ['data:/data'] }));
   await cluster.untilRunning(2, 'notes');

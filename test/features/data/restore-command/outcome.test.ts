@@ -1,6 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { untilHealthy, untilRunning } from '#features/data/restore-command/cli/outcome.ts';
+import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 
 it.each([
   [['starting', 'unhealthy', 'healthy'], 'healthy'],
@@ -21,4 +22,28 @@ it('a task that has finished is not said to run', async () => {
   const get = async (path: string) => (path === '/v1/tasks' ? { items: [task] } : task);
   await untilRunning({ get } as unknown as ApiClient, { kind: 'task', name: 'job' });
   expect(stderr.mock.calls.join('')).toBe('job is restored, but has finished and does not run.\n');
+});
+
+it('a stopped task is named in the plan of a stack, and ends the wait of a task that needs it through another', async () => {
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  onTestFinished(() => stderr.mockRestore());
+  const waiting = (name: string, task: string, isBlocked: boolean) => ({
+    name,
+    stack: 'album',
+    desired: 'running',
+    spec: { dependsOn: [{ task }, { task: 'cache', required: false }] },
+    slots: [{ state: 'starting', cause: { kind: 'dependency', task, isBlocked } }],
+  });
+  const stopped = ['db', 'cache'].map((name) => ({ name, stack: 'album', desired: 'stopped', slots: [] }));
+  const items = [waiting('web', 'app', false), waiting('app', 'db', true), ...stopped];
+  const get = async (path: string) => items.find(({ name }) => path === `/v1/tasks/${name}`) ?? { items };
+  const client = { get } as unknown as ApiClient;
+  await warnOfStoppedDependencies(client, [{ set: 'db.0' }]);
+  expect(stderr).not.toHaveBeenCalled();
+  await warnOfStoppedDependencies(client, [{ set: 'db.0' }], 'album');
+  expect(stderr.mock.calls.join('')).toMatch(/^warning: app cannot start again while db is stopped.*\n$/);
+  await expect(untilRunning(client, { kind: 'stack', name: 'album' })).rejects.toMatchObject({
+    message: 'the data is restored, but web cannot start while db is stopped',
+    hint: 'task-org start db',
+  });
 });

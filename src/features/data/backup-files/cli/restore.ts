@@ -1,5 +1,4 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { untilTask } from '#client/wait.ts';
 import { completedAt } from '#model/backups.ts';
 import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -9,6 +8,7 @@ import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings, shortId, time } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
+import { untilRestarted, warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { withRestoreProgress } from '../progress.ts';
 import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
 import {
@@ -73,6 +73,7 @@ async function show(place: Place, plan: RestorePlan, { backup }: Request, last?:
     print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
   note(escapeLine(describePlan(plan)));
   printWarnings([...plan.warnings, ...(last?.omissions ?? [])]);
+  if (changesAnything(plan) && plan.restarts.length > 0) await warnOfStoppedDependencies(place.client, [plan]);
 }
 
 /** Asks, restores, and returns once the tasks run on the data. */
@@ -101,8 +102,7 @@ async function carryOut(
   const deletes = done.counts.added > 0 ? ' --delete' : '';
   if (done.former) note(`To undo it: ${restoreCommandLine(quoteWord(text), done.former)}${deletes}${database}`);
   if (!done.isLive && !(await awaitData(place.client, [done])) && done.restarts.length === 0) return;
-  for (const name of done.restarts)
-    await untilTask(place.client, name, { until: 'running', timeoutMs: START_MS, onProgress: note });
+  for (const name of done.restarts) await untilRestarted(place.client, name, { timeoutMs: START_MS, onProgress: note });
   note(`${place.path} is back${last?.omissions.length ? ', without the entries that only earlier backups have' : ''}.`);
 }
 

@@ -16,6 +16,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
 import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { Source } from '#features/data/export/client.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { isolatePath } from './isolated-path.ts';
@@ -85,6 +86,7 @@ export async function restorePath(
     note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
   note('Everything else stays; the current data is kept as a branch.');
   note('Tasks that use the data are stopped for this, and started again.');
+  await warnOfStoppedDependencies(client, [{ set }]);
   if (cost) note(escapeLine(describeCost([cost])));
   printWarnings(
     plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],

@@ -1,12 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ApiClient } from '#client/api-client.ts';
-import { getWithRetry, untilTask } from '#client/wait.ts';
+import { getWithRetry } from '#client/wait.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { type Listing, note, printWarnings } from '#terminal/output.ts';
 import { type RestoreOptions, stateBefore, undoCommand } from '#terminal/replaced-data.ts';
+import { untilRestarted } from '#terminal/stopped-dependencies.ts';
 import type { Flags, Subject } from './request.ts';
 
 // What follows the switch of the data: the way back, and the wait for the application.
@@ -43,8 +44,8 @@ type Outcome = 'healthy' | 'started' | 'ended';
 export async function untilHealthy(client: ApiClient, name: string): Promise<Outcome> {
   const deadline = Date.now() + START_MS;
   for (let isFirst = true; ; isFirst = false) {
-    const options = { until: 'running', timeoutMs: deadline - Date.now() } as const;
-    const task = await untilTask(client, name, { ...options, ...(isFirst && { onProgress: note }) });
+    const timeoutMs = deadline - Date.now();
+    const task = await untilRestarted(client, name, { timeoutMs, ...(isFirst && { onProgress: note }) });
     const health = task?.slots.filter(({ state }) => state === 'running').map((slot) => slot.health) ?? [];
     if (health.length === 0) return 'ended';
     if (health.every((one) => one === 'healthy' || one === 'none'))

@@ -7,6 +7,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings, shortId } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { awaitData, noteCost, type RestoreOptions, stateBefore } from '#terminal/replaced-data.ts';
+import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 import { restoreStack } from './stack.ts';
@@ -42,6 +43,7 @@ export async function restoreFrom(
     : 'the current data is kept as a branch';
   note(`Later writes are not in it; ${kept}.`);
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
+  await warnOfStoppedDependencies(client, [chosen]);
   await noteCost(client, [chosen], verify);
   if (dryRun) return;
   await confirm('Go on?', yes);

@@ -5,6 +5,7 @@ import type { BackupView, ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { bytes, note, print, shortId } from '#terminal/output.ts';
 import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
 import { describeMoments, instantAt } from './instants.ts';
 import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
@@ -90,6 +91,7 @@ export async function restoreStack(
   for (const warning of warnings) note(`warning: ${warning}`);
   note('Later writes are not in them; the current data is kept as branches.');
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
+  await warnOfStoppedDependencies(client, chosen, stack);
   await noteCost(client, chosen, verify);
   if (dryRun) return;
   await confirm('Go on?', yes);
