@@ -82,10 +82,21 @@ function noteMeaning(flag: string, text: string, atMs: number): void {
   note(`${flag} ${text} means ${formatTime(atMs)}${localOffset(atMs) === 0 ? '' : ` (${localTime(atMs)} here)`}.`);
 }
 
+/** What `today` and today's date mean. They differ if the rule reads a date in UTC. */
+function endsOfToday(rule: TimeRule, nowMs: number): Promise<number[]> {
+  const dates = [localTime(nowMs), ...(rule.dayZone === 'utc' ? [formatTime(nowMs)] : [])].map((one) =>
+    one.slice(0, 10),
+  );
+  return Promise.all(['today', ...dates].map(async (text) => (await parseTime('--at', text, rule, nowMs)).atMs));
+}
+
 /** Reads `--at`, and says which instant it means. */
 export async function readPointInTime(text: string, rule: TimeRule = RESTORE_TIMES): Promise<number> {
-  const { atMs } = await parseTime('--at', text, rule, Date.now());
+  const nowMs = Date.now();
+  const { atMs } = await parseTime('--at', text, rule, nowMs);
   noteMeaning('--at', text, atMs);
+  if (atMs > nowMs && !(await endsOfToday(rule, nowMs)).includes(atMs))
+    printWarnings([`--at ${text} is in the future, so it chooses the newest backup`]);
   return atMs;
 }
 

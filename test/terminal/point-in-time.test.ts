@@ -5,7 +5,7 @@ import { formatTime, localOffset, SEARCH_DATES } from '#model/dates.ts';
 import { formatAge } from '#model/human-units.ts';
 import { LOG_TIMES } from '#terminal/log-window.ts';
 import { time } from '#terminal/output.ts';
-import { parseTime, RESTORE_TIMES, type TimeRule } from '#terminal/point-in-time.ts';
+import { parseTime, readPointInTime, RESTORE_TIMES, type TimeRule } from '#terminal/point-in-time.ts';
 
 /** A Monday, 17:58 in Berlin. */
 const NOW = Date.parse('2027-01-04T16:58:10.123Z');
@@ -158,3 +158,17 @@ describe('typed back', () => {
       { seed: 3, numRuns: 300 },
     ));
 });
+
+it.each(['local', 'utc'] as const)(
+  '--at warns of the future, but not of the end of today, with %s dates',
+  async (dayZone) => {
+    // It is already 5 January there.
+    vi.stubEnv('TZ', 'Asia/Tokyo');
+    vi.spyOn(Date, 'now').mockReturnValue(NOW);
+    const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    const future = ['tomorrow', '2030-01-01', '2027-01-06', '2027-01-05 18:00'];
+    for (const text of [...future, 'today', '2027-01-05', '2027-01-04', '5 Jan 2027', 'now', '1h'])
+      await readPointInTime(text, { ...RESTORE_TIMES, dayZone });
+    expect(stderr.mock.calls.join('').match(/(?<=warning: --at ).*(?= is in the future)/g)).toEqual(future);
+  },
+);
