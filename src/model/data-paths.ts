@@ -58,6 +58,21 @@ export const partOf = (path: string): string => path.split('/', path.startsWith(
 /** Whether `path` is `top` or inside it. */
 export const isBelow = (path: string, top: string): boolean => path === top || path.startsWith(`${top}/`);
 
+/** A task sees a backup's `path` at `at`, where it `hides` a path of another volume. */
+export interface MountPoint {
+  readonly task: string;
+  readonly at: string;
+  readonly path: string;
+  readonly hides?: string;
+}
+
+/** Maps a backup's path, or a message that begins with one, to a task's path. A path that no task sees stays as it is. */
+export function inTask(path: string, points: readonly MountPoint[]): string {
+  const isHidden = points.some(({ hides }) => hides && path.startsWith(`${hides}/`));
+  const point = isHidden ? undefined : points.find((one) => isBelow(path, one.path));
+  return point ? point.at + path.slice(point.path.length) : path;
+}
+
 export const noSuchPath = (path: string): TaskOrgError =>
   new TaskOrgError('not_found', `the backup has no ${path}`, {
     hint: 'look for its versions in the other backups; symbolic links in a path are not followed',

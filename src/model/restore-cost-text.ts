@@ -23,8 +23,8 @@ export function describeUnread(costs: readonly RestoreCost[]): string | undefine
   return `In ${formatBytes(bytes)} of present data, files that look unchanged are kept without being read, so any that a disk has damaged stay as they are.`;
 }
 
-export function describeDiffering({ count, paths }: Comparison): string {
-  const listed = shortList(paths, 3, count);
+export function describeDiffering({ count, paths, seenAs = paths }: Comparison): string {
+  const listed = shortList(seenAs, 3, count);
   return count === 1
     ? `${listed} looks unchanged, but differs from its backup or cannot be read. Its present bytes are not kept.`
     : `${listed} look unchanged, but differ from their backup or cannot be read. Their present bytes are not kept.`;

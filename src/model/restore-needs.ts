@@ -62,6 +62,7 @@ export type ComparisonQuestion = Static<typeof ComparisonQuestion>;
 export const Comparison = Type.Object({
   count: Type.Integer({ description: 'the files that look unchanged, but differ from their backup or cannot be read' }),
   paths: Type.Array(Type.String(), { description: `the first ${LISTED_DIFFERING} of them` }),
+  seenAs: Type.Optional(Type.Array(Type.String(), { description: 'the same paths as the task sees them' })),
   readBytes: Type.Number(),
 });
 export type Comparison = Static<typeof Comparison>;

@@ -59,3 +59,10 @@ export const PathPlan = Type.Object({
   warnings: Type.Array(Type.String()),
 });
 export type PathPlan = Static<typeof PathPlan>;
+
+const LISTED_PER_KIND = 20;
+
+export function firstOfEachKind(items: readonly Difference[]): Difference[] {
+  const seen = { added: 0, changed: 0, removed: 0 };
+  return items.filter(({ change }) => seen[change]++ < LISTED_PER_KIND);
+}

@@ -5,11 +5,14 @@ import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/rep
 import type { TaskSlot } from '#core/state/types.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { inTask } from '#model/data-paths.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
+import { describeDiffering } from '#model/restore-cost-text.ts';
 import { type Comparison, type ComparisonQuestion, NO_DIFFERENCE } from '#model/restore-needs.ts';
 import type { ApiContext } from './context.ts';
+import { mountPointsOf } from './mount-points.ts';
 import { isThere } from './task-data.ts';
 import { named } from './views.ts';
 
@@ -57,10 +60,12 @@ export async function comparePresent(
     throw new TaskOrgError('refused', `${unread}: its replicated volume is mounted only while the task runs`, {
       hint: `task-org start ${owner.task.spec.name}`,
     });
-  return await ctx.data.comparePresent(question, machine, signal).catch((cause: unknown) => {
+  const found = await ctx.data.comparePresent(question, machine, signal).catch((cause: unknown) => {
     const { code, message } = toTaskOrgError(cause);
     throw new TaskOrgError(code, `${unread}: ${named(peer, message)}`, { cause, hint: 'repeat the command' });
   });
+  const points = mountPointsOf(peer.state(), owner.task);
+  return found.count === 0 ? found : { ...found, seenAs: found.paths.map((path) => inTask(path, points)) };
 }
 
 /** Whether a whole restore reads the present data without being asked to. */
@@ -83,12 +88,12 @@ function sizeIfLarge({ driver: { peer } }: ApiContext, set: DataSetId): number {
 export const unreadBytesOf = (ctx: ApiContext, set: DataSetId, owner: TaskSlot): number =>
   isComparedByDefault(ctx, set, owner) ? 0 : sizeIfLarge(ctx, set);
 
-/** For a whole restore. A failure is returned as a warning, because the restore may be the only way to get the task back. */
+/** Returns the warnings of a whole restore. A failure is one too, because the restore may be the only way to get the task back. */
 export async function compareIfCheap(ctx: ApiContext, set: DataSetId): Promise<string[]> {
   const owner = ownerOf(ctx.driver.peer.state(), set);
   if (owner?.task.spec.backup === undefined || !isComparedByDefault(ctx, set, owner)) return [];
   return await comparePresent(ctx, { set }, AbortSignal.timeout(LIMITS.dataWorkMs)).then(
-    () => [],
+    (found) => (found.count > 0 ? [`the restore also repairs ${set}: ${describeDiffering(found)}`] : []),
     (error: unknown) => (sizeIfLarge(ctx, set) > 0 ? [toTaskOrgError(error).message] : []),
   );
 }

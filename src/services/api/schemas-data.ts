@@ -205,7 +205,7 @@ export const VolumeDetail = Type.Object({
 export type VolumeDetail = Static<typeof VolumeDetail>;
 
 export const UnsavedWarnings = Type.Optional(
-  Type.Array(Type.String(), { description: 'about last writes that could not be backed up first' }),
+  Type.Array(Type.String(), { description: 'about last writes that could not be backed up first, and damaged files' }),
 );
 
 export const ReplacedData = Type.Object({

@@ -17,6 +17,8 @@ import type { LastBackup } from '#ports/task-backups.ts';
 import { viewHolds, viewThinning } from './backup-marks.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
+import { inTask } from '#model/data-paths.ts';
+import { mountPointsOf } from './mount-points.ts';
 
 // What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
@@ -82,6 +84,7 @@ export function viewSlotData(
 ): TaskDataView {
   const newest = newestBackup(known);
   const look = looks.get(set);
+  const failure = checkFailure(known?.compared);
   // Nothing has changed since the newest backup when its machine has looked since.
   const recoveryPointAt = newest === undefined ? null : Math.max(newest.at, look?.at ?? 0);
   return {
@@ -98,7 +101,11 @@ export function viewSlotData(
     ...historyOf(task),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
-    ...checksOf(known?.compared?.at ?? null, checkFailure(known?.compared), viewHolds(known)),
+    ...checksOf(
+      known?.compared?.at ?? null,
+      failure && inTask(failure, mountPointsOf(peer.state(), task)),
+      viewHolds(known),
+    ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
     recoveryMs: recoveryMsOf(peer, set, known, task, look),

@@ -159,12 +159,35 @@ test('the plan says that large data is not read, and --verify reads it while the
     expect(await ok(`restore large --dry-run --backup ${backup}`)).toMatch(/In 2.* GiB .*without being read.*--verify/);
     rot(join(data, 'album/trip/cat'), 100);
     const plan = await ok(`restore large --dry-run --verify --backup ${backup}`);
-    expect(plan).toContain('volume/data/album/trip/cat looks unchanged, but differs from its backup');
+    expect(plan).toContain('read. /data/album/trip/cat looks unchanged, but differs from its backup');
     expect(plan).not.toContain('without being read');
   });
   await ok(`restore large -y --backup ${backup}`);
   expect(describeTree(join(data, 'album'))).toEqual(before);
   await ok('rm -fv large');
+});
+
+test('a damaged file is counted in a plan, and named by the path that the task sees', async () => {
+  // `rot` changes the ctime, so any backup would take the damage for a write.
+  const blocked = join(cluster.dir, 'worn-blocked');
+  const hooked = { ...ON_NODE1.backup, before: ['test', '!', '-e', blocked] };
+  await cluster.fleet.submit(sleeper('worn', { ...ON_NODE1, backup: hooked, volumes: ['photos:/data'] }));
+  await cluster.untilRunning(2, 'worn');
+  const data = join(cluster.dataDir(1), 'volumes/worn.0/photos');
+  const [before, backup] = [addAlbum(data), await backUp('worn')];
+  const place = `${cluster.dir}/worn --key-file ${cluster.dir}/worn-key`;
+  await ok(`backup export worn --to ${place}`);
+  fs.writeFileSync(blocked, '');
+  rot(join(data, 'album/trip/cat'), 100);
+  expect(await ok(`restore worn:/data/album --at now --dry-run --from ${place}`)).toMatch(
+    /0 added, 1 replaced.*Everything else stays\..*written \(195.*warning: \/data\/album\/trip\/cat looks unchanged/s,
+  );
+  fs.rmSync(blocked);
+  expect(await cluster.call(2, 'POST', '/v1/volumes/worn/restore', { backup, stop: true })).toMatchObject({
+    warnings: [expect.stringContaining('also repairs worn.0: /data/album/trip/cat looks unchanged')],
+  });
+  await cluster.untilRunning(2, 'worn');
+  expect(describeTree(join(data, 'album'))).toEqual(before);
 });
 
 test('a restore warns that a stopped dependency keeps its task down, and then names the command that starts it', async () => {

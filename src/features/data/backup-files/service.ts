@@ -12,11 +12,12 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
 import { type BackupService, VolumeParam as params } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { mountPointsOf } from '#services/api/mount-points.ts';
 import type { OffsiteReader } from '#features/data/offsite/service.ts';
 import * as Schemas from './schemas.ts';
 import { METHOD_ACTIVITY } from './service/activity.ts';
 import { LiveRestores, METHOD_ADD_MISSING } from './service/live-restore.ts';
-import { expectInVolume, findPlace, mountPointsOf, mountsOf } from './service/places.ts';
+import { expectInVolume, findPlace, mountsOf } from './service/places.ts';
 import { type FilesContext, restorePaths } from './service/restore.ts';
 import { Snapshots } from './service/snapshots.ts';
 import { hasPictureName } from './text.ts';
@@ -62,7 +63,7 @@ function listingRoutes(app: Routes, ctx: FilesContext): void {
       const snapshot = await snapshots.find(slot, query.backup, signal);
       const lookUp = (at: string) => snapshots.call('lookUp', [snapshot], { path: at }, signal);
       const mounts = mountsOf(peer, views, slot, await snapshots.call('parts', [snapshot], { path }, signal));
-      const about = { snapshot: snapshot.view, mounts, mountPoints: mountPointsOf(peer, slot) };
+      const about = { snapshot: snapshot.view, mounts, mountPoints: mountPointsOf(peer.state(), slot.task) };
       if (path === '') {
         const items = [];
         for (const mount of mounts) items.push(await lookUp(mount.path));

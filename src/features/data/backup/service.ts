@@ -53,6 +53,7 @@ export {
   storeCopies,
   type WriterContext,
 } from './service/import-files.ts';
+export { type PresentFiles, readPresentFiles, withPresentFiles } from './service/present-files.ts';
 export { VolumeParam } from './routes/volumes.ts';
 export type { RunningPart, StackLookups, TakeLiveSnapshot };
 export type { MountedVolumes } from './service/context.ts';

@@ -1,7 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { type completedAt, type DataSetId, partsOfDataSet, snapshotAt } from '#model/backups.ts';
-import { isBelow } from '#model/data-paths.ts';
+import { inTask } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { VolumeDetail } from '#services/api/schemas-data.ts';
@@ -85,10 +85,7 @@ export function describeFile(
   { path, kind, mode, uid, gid, sizeBytes, modifiedAt, target }: FileView,
   points: readonly MountPoint[],
 ): string {
-  const point = points.find(
-    (one) => isBelow(path, one.path) && !points.some(({ hides }) => hides && path.startsWith(`${hides}/`)),
-  );
-  const seen = point ? point.at + path.slice(point.path.length) : path;
+  const seen = inTask(path, points);
   return [
     mode.toString(8).padStart(4, '0'),
     `${uid}:${gid}`.padEnd(9),

@@ -6,7 +6,8 @@ import type { SlotData } from '#services/api/views-data.ts';
 import { backUpSlot } from '#features/data/backup/service.ts';
 import type { RestorePlan, RestoreRequest } from '../schemas.ts';
 import type { Found, LiveRestores } from './live-restore.ts';
-import { firstOfEachKind, type Selected, sumOf } from './selection.ts';
+import { type Selected, sumOf } from './selection.ts';
+import { firstOfEachKind } from '#model/snapshot-paths.ts';
 
 // Decides whether a restore can do without a restart.
 

@@ -1,14 +1,13 @@
 import { posix } from 'node:path';
 import type { Peer } from '#core/peer/peer.ts';
-import { membersOf } from '#core/state/groups.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { inBackup, isBelow, locate } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
-import { MEMBER_VOLUMES, volumesOf } from '#model/image-volumes.ts';
-import type { TaskRecord } from '#model/records.ts';
+import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { FeatureViews } from '#services/api/feature-views.ts';
+import { mountPointsOf, usersOf } from '#services/api/mount-points.ts';
 import { findSlot, type SlotData } from '#services/api/views-data.ts';
 import type { Entries, MountPoint } from '../schemas.ts';
 
@@ -40,28 +39,9 @@ export function expectInVolume(volume: string, path: string, given = ''): void {
   });
 }
 
-/** The tasks that use a slot's data. The owner of a stack's group only holds it. */
-export function usersOf(peer: Peer, { task }: SlotData): TaskRecord[] {
-  if (task === undefined) return [];
-  const { name, runtime, stack, volumesOnly } = task.spec;
-  const members = membersOf(peer.state(), name);
-  return volumesOnly || (runtime === 'process' && stack && members.length > 0) ? [...members] : [task, ...members];
-}
-
-export const mountPointsOf = (peer: Peer, slot: SlotData): MountPoint[] =>
-  usersOf(peer, slot).flatMap((task) =>
-    volumesOf(task)
-      .map(({ path }) => ({ task: task.spec.name, at: posix.resolve('/', path), path: locate(task, 0, path).path }))
-      .sort((a, b) => b.at.length - a.at.length)
-      .map((one, i, all) => {
-        const outer = all.slice(i + 1).find(({ at }) => isBelow(one.at, at));
-        return outer ? { ...one, hides: outer.path + one.at.slice(outer.at.length) } : one;
-      }),
-  );
-
 /** Where the user's files begin in a snapshot with these parts. A relative bind keeps its own records above that. */
 export function mountsOf(peer: Peer, views: FeatureViews, slot: SlotData, parts: readonly string[]): Entries['mounts'] {
-  const [users, points] = [usersOf(peer, slot), mountPointsOf(peer, slot)];
+  const [users, points] = [usersOf(peer.state(), slot.task), mountPointsOf(peer.state(), slot.task)];
   const pointsIn = (top: string): MountPoint[] => points.filter(({ path }) => isBelow(path, top));
   const tops = parts.flatMap((part) => {
     if (part === `volume/${MEMBER_VOLUMES}` && slot.task && users.every(({ spec }) => spec.replicas === 1))

@@ -3,6 +3,7 @@ import { databaseWarnings, withWholeDatabases } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isActive } from '#model/records.ts';
 import { quoteWord } from '#model/shell-words.ts';
+import { mountPointsOf, usersOf } from '#services/api/mount-points.ts';
 import { costOfPath } from '#services/api/restore-plan.ts';
 import type { SlotData } from '#services/api/views-data.ts';
 import {
@@ -10,7 +11,10 @@ import {
   importIntoSlot,
   newestIn,
   planOnNewest,
+  type PresentFiles,
+  readPresentFiles,
   refreshNewest,
+  withPresentFiles,
   type WriterContext,
 } from '#features/data/backup/service.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
@@ -18,8 +22,7 @@ import type { RestorePlan, RestoreRequest } from '../schemas.ts';
 import { changesAnything, nestedIn } from '../text.ts';
 import { planLive } from './live-plan.ts';
 import type { LiveRestores } from './live-restore.ts';
-import { expectInVolume, findPlace, mountPointsOf, usersOf } from './places.ts';
-import { type PresentFiles, readPresentFiles, withPresentFiles } from './present-files.ts';
+import { expectInVolume, findPlace } from './places.ts';
 import { mergePlans, type Selected, withoutOverlaps } from './selection.ts';
 import type { Snapshots } from './snapshots.ts';
 
@@ -89,7 +92,7 @@ export async function restorePaths(
     expectInVolume(volume, path, given);
     throw noSuchPath(given);
   }
-  const points = mountPointsOf(peer, slot);
+  const points = mountPointsOf(peer.state(), slot.task);
   const nested = selected.flatMap(({ path }) => nestedIn(path, points)).map(({ at }) => at);
   const live = await planLive(ctx, slot, selected, request, signal);
   if (live?.isCertain && !live.keepsEntries) return { ...(await live.carryOut()), nested };
@@ -111,7 +114,7 @@ export async function restorePaths(
   const databases = plan.databases.slice(0, LISTED_DATABASES);
   const splitting = each.find((one) => one.plan.databases.some(({ isPartial }) => isPartial));
   const mixed = splitting ? databaseWarnings(plan.databases, wholeDatabaseCommand(volume, splitting)) : [];
-  const restarts = usersOf(peer, slot)
+  const restarts = usersOf(peer.state(), slot.task)
     .filter(isActive)
     .map(({ spec }) => spec.name);
   const isPresent = !changesAnything(plan) && unsaved.length === 0;

@@ -1,10 +1,9 @@
 import { within } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { firstOfEachKind } from '#model/snapshot-paths.ts';
 import type { DatabasePlan } from '#storage/paths/databases.ts';
 import type { Difference } from '../schemas.ts';
 import type { Snapshot } from './snapshots.ts';
-
-const LISTED_PER_KIND = 20;
 
 /** One path of a restore. `exact` has the files of the databases that go back whole with it. */
 export interface Selected {
@@ -29,11 +28,6 @@ export function withoutOverlaps<T extends Selected>(all: readonly T[]): T[] {
 
 export const sumOf = <T>(all: readonly T[], value: (one: T) => number): number =>
   all.reduce((sum, one) => sum + value(one), 0);
-
-export function firstOfEachKind(items: readonly Difference[]): Difference[] {
-  const seen = { added: 0, changed: 0, removed: 0 };
-  return items.filter(({ change }) => seen[change]++ < LISTED_PER_KIND);
-}
 
 /** The plans must be of paths that do not overlap. Partial databases come first. */
 export function mergePlans(plans: readonly DatabasePlan[]): DatabasePlan {

@@ -1,7 +1,10 @@
 import { runsOn } from '#core/backup/recovery-estimate.ts';
+import { ownerOf } from '#core/state/apply-data.ts';
 import { checkFailure, type LiveCheck } from '#model/backup-checks.ts';
 import type { DataSetRecord } from '#model/backups.ts';
+import { inTask } from '#model/data-paths.ts';
 import { toTaskOrgError } from '#model/errors.ts';
+import { mountPointsOf } from '#services/api/mount-points.ts';
 import type { TrialView } from '#services/api/schemas-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { named, nodeName } from '#services/api/views.ts';
@@ -37,7 +40,9 @@ async function compare(ctx: BackupApiContext, set: DataSetRecord): Promise<LiveC
   const name = nodeName(peer, on);
   if (!isThere(peer)(on)) return `${name} is unreachable`;
   try {
-    return await ctx.data.compareLive(set.id, on, NEVER);
+    const check = await ctx.data.compareLive(set.id, on, NEVER);
+    const points = mountPointsOf(peer.state(), ownerOf(peer.state(), set.id)?.task);
+    return { ...check, examples: check.examples.map((one) => inTask(one, points)) };
   } catch (cause) {
     const { kind, message } = toTaskOrgError(cause);
     return kind === 'unknown_method' ? `${name} runs an older release` : `${name}: ${named(peer, message)}`;

@@ -84,7 +84,9 @@ export async function restorePath(
   note(`${wanted.path} in ${set} is replaced by that of ${dataTime(data, source)}; a directory loses its newer files.`);
   if (plan)
     note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
-  note('Everything else stays; the current data is kept as a branch.');
+  const changes = plan && plan.counts.added + plan.counts.changed + plan.counts.removed;
+  const setsAside = changes === undefined || changes > (plan?.differing?.count ?? 0);
+  note(`Everything else stays${setsAside ? '; the current data is kept as a branch' : ''}.`);
   note('Tasks that use the data are stopped for this, and started again.');
   await warnOfStoppedDependencies(client, [{ set }]);
   if (cost) note(escapeLine(describeCost([cost])));

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
-import { RestoreCost } from '#model/restore-needs.ts';
+import { Comparison, RestoreCost } from '#model/restore-needs.ts';
 import { PathPlan } from '#model/snapshot-paths.ts';
 import { ReplacedData } from '#services/api/schemas-data.ts';
 import { MAX_IMPORTED_SETS } from '#features/data/backup/core.ts';
@@ -27,7 +27,7 @@ export type PathRequest = Static<typeof PathRequest>;
 
 export const ReplacedPath = Type.Object({
   ...ReplacedData.properties,
-  plan: PathPlan,
+  plan: Type.Object({ ...PathPlan.properties, differing: Type.Optional(Comparison) }),
   cost: Type.Optional(RestoreCost),
 });
 export type ReplacedPath = Static<typeof ReplacedPath>;

@@ -3,12 +3,11 @@ import { type ChunkId, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { inBackup } from '#model/data-paths.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { describeDiffering } from '#model/restore-cost-text.ts';
 import type { PathPlan } from '#model/snapshot-paths.ts';
 import { expectOk, metaOf } from '#services/api/context.ts';
-import { comparePresent } from '#services/api/present-data.ts';
 import { expectStoppable, replaceData } from '#services/api/replace-data.ts';
 import { costOfPath } from '#services/api/restore-plan.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
@@ -18,8 +17,10 @@ import {
   graftOntoNewest,
   partsIn,
   planOnNewest,
+  readPresentFiles,
   refreshNewest,
   storeCopies,
+  withPresentFiles,
   type WriterContext,
 } from '#features/data/backup/service.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
@@ -81,16 +82,14 @@ export async function replacePath(
     const unsaved = dryRun ? await refreshNewest(ctx, slot) : [];
     let plan: PathPlan = await planOnNewest(ctx, slot, source, query, signal);
     // The restore also rewrites the files that this finds.
-    const onDisk = await comparePresent(ctx, { set, paths: [query.path] }, signal).then(
-      (found) => (found.count > 0 ? [describeDiffering(found)] : []),
-      (error: unknown) => [toTaskOrgError(error).message],
-    );
-    if (dryRun)
-      return {
-        items: [],
-        plan: { ...plan, warnings: [...unsaved, ...onDisk, ...plan.warnings] },
-        cost: await costOfPath(ctx, set, plan),
-      };
+    const present = await readPresentFiles(ctx, slot, [{ path: query.path, source }], { delete: true }, signal);
+    const { differing, unread } = present.fields;
+    if (dryRun) {
+      const onDisk = differing?.count ? describeDiffering(differing) : unread;
+      const warnings = [...unsaved, ...(onDisk === undefined ? [] : [onDisk]), ...plan.warnings];
+      plan = withPresentFiles({ ...plan, warnings }, present);
+      return { items: [], plan, cost: await costOfPath(ctx, set, plan) };
+    }
     // The snapshot may hold more than the path.
     const changes = [{ ...query, root: await paths.call('extract', [source], query, signal) }];
     const target = { set, ...(await graftOntoNewest(ctx, slot, changes, signal)) };
@@ -107,7 +106,7 @@ export async function replacePath(
         return commit(ctx, [{ set, ...grafted }], signal);
       },
     });
-    return { ...replaced, plan };
+    return { ...replaced, plan: withPresentFiles(plan, present) };
   });
 }
 

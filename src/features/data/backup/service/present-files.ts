@@ -1,15 +1,20 @@
 import { within } from '#model/databases.ts';
 import { type TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { Comparison } from '#model/restore-needs.ts';
-import type { PathPlan } from '#model/snapshot-paths.ts';
+import { type Difference, firstOfEachKind, type PathPlan } from '#model/snapshot-paths.ts';
 import { comparePresent } from '#services/api/present-data.ts';
 import type { SlotData } from '#services/api/views-data.ts';
 import { isSameVersion } from '#storage/paths/queries.ts';
-import { newestIn, type WriterContext } from '#features/data/backup/service.ts';
-import type { Difference, RestoreRequest } from '../schemas.ts';
-import { firstOfEachKind, type Selected, sumOf } from './selection.ts';
+import { newestIn, type WriterContext } from './import-files.ts';
+import type { SnapshotSource } from '#storage/paths/snapshot-paths.ts';
 
 // Reads the files that a restore names. The indexes cannot show that a disk has changed one.
+
+interface Selected {
+  readonly path: string;
+  readonly source: SnapshotSource;
+  readonly exact?: readonly string[] | undefined;
+}
 
 export interface PresentFiles {
   /** For the plan. */
@@ -24,7 +29,7 @@ export async function readPresentFiles(
   ctx: WriterContext,
   slot: SlotData,
   selected: readonly Selected[],
-  request: RestoreRequest,
+  request: { readonly differing?: string[]; readonly delete?: boolean },
   signal: AbortSignal,
 ): Promise<PresentFiles> {
   const pathsOf = ({ path, exact = [] }: Selected): string[] => [path, ...exact.filter((one) => !within([path])(one))];
@@ -54,6 +59,6 @@ export const withPresentFiles = <T extends PathPlan>(plan: T, present: PresentFi
   ...plan,
   ...present.fields,
   counts: { ...plan.counts, changed: plan.counts.changed + present.count },
-  writeBytes: plan.writeBytes + sumOf(present.items, ({ sizeBytes }) => sizeBytes),
+  writeBytes: present.items.reduce((sum, { sizeBytes }) => sum + sizeBytes, plan.writeBytes),
   items: firstOfEachKind([...present.items, ...plan.items]),
 });
