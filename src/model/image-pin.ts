@@ -77,6 +77,16 @@ export function imageFor(spec: HasImage, arch: string): string {
   return pin === undefined ? spec.image : pinnedReference(spec.image, pin);
 }
 
+/** The pinned image that a machine would have to fetch before it starts the task. */
+export function missingImage(
+  spec: HasImage,
+  machine: { readonly arch: string; readonly emulates?: readonly string[]; readonly images: readonly string[] },
+): string | undefined {
+  const pin = pinFor(spec, machine.arch, machine.emulates);
+  const image = pin && pinnedReference(spec.image, pin);
+  return image === undefined || machine.images.includes(image) ? undefined : image;
+}
+
 /** Whether containers created from `before` run an image that `after` no longer pins. */
 export function replacesImage(before: HasImage, after: HasImage): boolean {
   const kept = new Set(currentPins(after).map(({ fingerprint }) => fingerprint));

@@ -67,6 +67,19 @@ it('status names an image that one machine has, and how to copy it', () => {
   expect(problems).toMatchObject([{ kind: 'image', name: 'shop:3', next: 'task-org image push shop:3 NODE' }]);
 });
 
+it('status names a successor that lacks an image, unless it says that no other machine has that', () => {
+  const tasks = [task({ imageMissingOn: ['b'], slots: [{ error: '', node: 'a' }] })];
+  expect(status(true, 'alive', tasks).problems).toMatchObject([
+    {
+      name: 'b',
+      problem: expect.stringContaining('lacks the image of db'),
+      next: expect.stringContaining('inspect a'),
+    },
+  ]);
+  const soleImages = [{ image: 'shop:3', node: 'a', tasks: ['db'] }];
+  expect(status(true, 'alive', tasks, { soleImages }).problems).toMatchObject([{ name: 'shop:3' }]);
+});
+
 it('status shows a newer image as a notice, and a failing check as a problem', () => {
   expect(status(true, 'alive', [task({ newerImage: 'sha256:1' })])).toMatchObject({ outdated: ['db'], problems: [] });
   expect(status(true, 'alive', [], { imageCheckProblem: 'it fails' }).problems).toMatchObject([

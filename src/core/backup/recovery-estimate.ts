@@ -1,8 +1,10 @@
 import { type BackupRecord, type DataSetRecord, type DataSize, newestBackup, partsOfDataSet } from '#model/backups.ts';
+import type { NodeFacts } from '#model/facts.ts';
+import { missingImage } from '#model/image-pin.ts';
 import type { DurationMs, NodeId } from '#model/ids.ts';
 import { outageMs } from '#model/outage.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { isExclusive } from '#model/task-spec.ts';
+import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { termsOf } from '../lease/terms.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { membersOf } from '../state/groups.ts';
@@ -71,6 +73,13 @@ const COMPARE = { bytesPerMs: 1_500_000, filesPerMs: 10, diskBytesPerMs: 1_000_0
 const USEFUL_CORES = 4;
 /** A smaller restore is dominated by fixed costs and says nothing about throughput. */
 export const MEASURABLE_BYTES = 16 * 1024 * 1024;
+
+/** The records do not have an image's size, so a usual one is assumed. */
+const IMAGE_BYTES = 500e6;
+
+/** The time that a successor needs for the task's image, before it begins with the data. */
+export const imageFetchMs = (spec: TaskSpec, successor: NodeFacts | undefined): number =>
+  successor !== undefined && missingImage(spec, successor) !== undefined ? IMAGE_BYTES / NETWORK_BYTES_PER_MS : 0;
 
 /** The data as the target machine sees it: none, already restored, chunks stored locally, or chunks remote. */
 export type DataDistance = 'none' | 'ready' | 'held' | 'elsewhere';

@@ -3,7 +3,14 @@ import { writtenHostPaths } from '#model/host-access.ts';
 import type { DurationMs, NodeId, TaskId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
-import { type DataDistance, DETECTION_MS, lastStartUp, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
+import {
+  type DataDistance,
+  DETECTION_MS,
+  imageFetchMs,
+  lastStartUp,
+  leaseWaitMs,
+  recoveryMs,
+} from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import { startTimes } from '../starts/start-times.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
@@ -164,7 +171,8 @@ function describePlan(
     const target = { files: newest?.files, standbyMs: set && standbyMs?.(set.id, placement.node) };
     const measured = { ...set, startUp: lastStartUp(state, task, slot.slot) };
     const leaseMs = leaseWaitMs(state, task, slot.slot);
-    const aloneMs = recoveryMs(leaseMs, distance, newest?.sizeBytes ?? 0, measured, target);
+    const imageMs = imageFetchMs(task.spec, facts.get(placement.node));
+    const aloneMs = imageMs + recoveryMs(leaseMs, distance, newest?.sizeBytes ?? 0, measured, target);
     const turnMs = startMs.get(`${task.id}.${slot.slot}`);
     const crowdedMs = turnMs && Math.max(leaseMs, DETECTION_MS) + turnMs;
     const expectedMs = (Math.max(aloneMs, crowdedMs ?? 0) + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;

@@ -46,8 +46,8 @@ const RESERVES = {
   standby: (disk) => keepFree(disk) + marginOf(disk),
   /** Images that no task runs. */
   'old-image': ({ sizeBytes }) => 0.15 * sizeBytes,
-  /** A further copy of a running task's image. */
-  'spare-image': ({ sizeBytes }) => 0.2 * sizeBytes,
+  /** A further copy of a running task's image. The disk of a library is mostly full, and its failover needs the image all the same. */
+  'spare-image': keepFree,
 } satisfies Record<string, (disk: Disk) => number>;
 
 export type Use = keyof typeof RESERVES;

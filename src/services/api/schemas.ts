@@ -127,7 +127,7 @@ export const TaskView = Type.Object({
   ),
   imageMissingOn: Type.Optional(
     Type.Array(Type.String(), {
-      description: 'machines with a copy of its replicated volumes that are yet to get its image',
+      description: 'machines with an in-sync copy or a standby of its data that are yet to get its image',
     }),
   ),
   command: Type.Array(Type.String()),

@@ -1,5 +1,12 @@
 import { backupsOnlyOn } from '#core/backup/history-loss.ts';
-import { expectedRecoveryMs, lastStartUp, leaseWaitMs, recoveryMs, runsOn } from '#core/backup/recovery-estimate.ts';
+import {
+  expectedRecoveryMs,
+  imageFetchMs,
+  lastStartUp,
+  leaseWaitMs,
+  recoveryMs,
+  runsOn,
+} from '#core/backup/recovery-estimate.ts';
 import { copiesOf } from '#core/backup/whole-backups.ts';
 import type { WhatIfView } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
@@ -69,9 +76,19 @@ function recoveryMsOf(
   const leaseMs = task === undefined ? 0 : leaseWaitMs(peer.state(), task, slot);
   const startUp = task && lastStartUp(peer.state(), task, slot);
   const percentOn = (node: NodeId): number => standbyPercent(peer.facts().get(node), set);
-  if (data.kind === 'backup')
-    return expectedRecoveryMs(known && { ...known, startUp }, leaseMs, look?.standbys, percentOn);
-  return data.intact.filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, { ...known, startUp });
+  const holders = (data.kind === 'backup' ? (data.newest?.holders ?? []) : data.intact).filter(isThere(peer));
+  const record = task?.slots[slot]?.state;
+  const current = record?.kind === 'assigned' ? record.node : undefined;
+  const successors = data.kind === 'backup' && look?.standbys?.size ? [...look.standbys.keys()] : holders;
+  const fetchMs = successors.flatMap((node) =>
+    task && node !== current ? imageFetchMs(task.spec, peer.facts().get(node)) : [],
+  );
+  // Among the machines with the data, placement prefers one with the image.
+  const imageMs = fetchMs.length === 0 ? 0 : Math.min(...fetchMs);
+  if (data.kind === 'replicated')
+    return holders.length < 2 ? null : imageMs + recoveryMs(leaseMs, 'ready', 0, { ...known, startUp });
+  const restoreMs = expectedRecoveryMs(known && { ...known, startUp }, leaseMs, look?.standbys, percentOn);
+  return restoreMs === null ? null : imageMs + restoreMs;
 }
 
 /** `task` undefined: it was removed. */

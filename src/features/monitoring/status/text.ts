@@ -1,3 +1,4 @@
+import { shortList } from '#model/short-list.ts';
 import { listOnlyCopies } from '#model/history-loss.ts';
 import { describeFault, isAboutOriginals } from '#model/machine-faults.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
@@ -104,6 +105,21 @@ function imageProblem(
   };
 }
 
+/** One line for each machine that has the data of tasks, but not their images. */
+function missingImageProblems(tasks: readonly TaskView[]): Problem[] {
+  const gaps = tasks.flatMap((task) => (task.imageMissingOn ?? []).map((node) => ({ task, node })));
+  return [...Map.groupBy(gaps, ({ node }) => node)].map(([node, ofNode]) => {
+    const names = ofNode.map(({ task }) => task.name);
+    const source = ofNode[0]?.task.slots.find((slot) => slot.node)?.node ?? 'NODE';
+    return {
+      kind: 'image',
+      name: node,
+      problem: `it lacks the image of ${shortList(names, 3)}, so a failover to it would take longer`,
+      next: `wait for the copy; if it fails, task-org node inspect ${source} says why`,
+    };
+  });
+}
+
 /** Most urgent first. Leave out `capacity` without a quorum, since it is then out of date. */
 export function problemsOf(
   cluster: ConsensusView & Pick<TaskList, 'tieBreaker'>,
@@ -146,6 +162,7 @@ export function problemsOf(
       ({ problem, remedy }): Problem => ({ kind: 'capacity', name: '', problem, next: remedy }),
     ),
     ...soleImages.map((sole) => imageProblem(sole, nodes)),
+    ...missingImageProblems(items.filter(({ name }) => !soleImages.some((sole) => sole.tasks.includes(name)))),
     ...(imageCheckProblem ? [{ kind: 'cluster', name: '', problem: imageCheckProblem, next: OUTDATED } as const] : []),
     ...(offsiteProblems ?? []).map(
       ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),

@@ -1,4 +1,5 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { whatIf } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import {
   imageGaps,
@@ -7,6 +8,7 @@ import {
   secondHolder,
   startImageReplication,
 } from '#features/applications/images/service/image-replication.ts';
+import { dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ImagePin, pinnedReference } from '#model/image-pin.ts';
 import { SILENT_LOG } from '#ports/log.ts';
@@ -60,12 +62,12 @@ describe('an image of a running task', () => {
     expect(imagesOnlyHere(seenBy('a', { a: has, b: { ...has, status: 'dead' }, c: {} }))).toEqual(['shop:latest']);
   });
   it('goes to one machine that can run it, has room and takes tasks', () => {
-    const all = { a: has, b: { usedBytes: 79 * GIB }, c: { availability: 'drain' }, d: { status: 'suspect' }, e: {} };
+    const all = { a: has, b: { usedBytes: 93 * GIB }, c: { availability: 'drain' }, d: { status: 'suspect' }, e: {} };
     expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/amd64')).toBe('e');
     expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/arm64')).toBeUndefined();
     expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/amd64', 'v3')).toBeUndefined();
     expect(
-      secondHolder(seenBy('a', { a: has, b: { usedBytes: 79 * GIB } }), 'shop:latest', GIB, 'linux/amd64'),
+      secondHolder(seenBy('a', { a: has, b: { usedBytes: 93 * GIB } }), 'shop:latest', GIB, 'linux/amd64'),
     ).toBeUndefined();
   });
 
@@ -110,42 +112,85 @@ describe('an image of a running task', () => {
 
 describe('the image of a task with a replicated volume', () => {
   const image = pinnedReference('shop', pinned(1));
+  type Options = NonNullable<Parameters<typeof replicatedCluster>[0]> & { readonly usedGib?: number };
 
-  /** `db` runs on n1, and its other copy is on n2. */
-  function withImageOn(holders: readonly string[], dead: readonly (typeof N1)[] = []) {
-    const cluster = replicatedCluster({ dead, spec: { runtime: 'docker', image: 'shop', imagePins: [pinned(1)] } });
-    for (const [id, facts] of cluster.facts) {
-      const resources = { ...facts.resources, diskBytes: 100 * GIB };
+  /** `db` runs on n1, and its other copy is on n2. The disks have 2000 GiB. */
+  function withImageOn(holders: readonly string[], { usedGib = 0, ...options }: Options = {}) {
+    const spec = { runtime: 'docker' as const, image: 'shop', imagePins: [pinned(1)] };
+    const cluster = replicatedCluster({ ...options, spec });
+    for (const [id, facts] of cluster.facts)
       cluster.facts.set(id, {
         ...facts,
-        resources,
+        resources: { ...facts.resources, diskBytes: 2000 * GIB },
+        load: { ...facts.load, diskUsedBytes: usedGib * GIB },
         arch: 'x64',
         runtimes: ['docker'],
-        images: holders.includes(id) ? [image] : [],
+        images: holders.includes(id) ? ['*', image] : ['*'],
+        ...(id === N3 && { standbys: [{ set: dataSetOf('db', 0), percent: 100 }] }),
       });
-    }
     const peer = { ...cluster.driver.peer, self: N1 };
-    return { peer, missingOn: imageGaps(peer, cluster.task('db')).map(({ to }) => to.nodeId) };
+    return { ...cluster, peer, missingOn: imageGaps(peer, cluster.task('db')).map(({ to }) => to.nodeId) };
   }
 
-  it('is missing only on a living machine with a copy', () => {
-    expect(withImageOn([N1, N3]).missingOn).toEqual([N2]);
-    expect([withImageOn([N1, N2]).missingOn, withImageOn([N1], [N2]).missingOn]).toEqual([[], []]);
-  });
-
-  it.each([[[N1]], [[N1, N3]]])('goes there at once, and nowhere else, if %j have it', async (holders) => {
+  function copyFrom(peer: Peer, failsOn?: string) {
     const targets: string[] = [];
     const replication = startImageReplication({
-      peer: withImageOn(holders).peer,
-      imageStore: { list: async () => [{ sizeBytes: 1, references: [image] }] } as never,
+      peer,
+      imageStore: { list: async () => [{ sizeBytes: GIB, references: [image] }] } as never,
       catalog: { identify: async () => pinned(1) },
       jobs: [],
-      operations: { bring: async (_, to) => void targets.push(to) },
+      operations: {
+        bring: async (_, to) => {
+          targets.push(to);
+          if (to === failsOn) throw new TaskOrgError('runtime_failed', 'the engine refused it');
+        },
+      },
       clock: { mono: () => 0, at: () => () => {} } as never,
       log: SILENT_LOG,
     });
     onTestFinished(replication.stop);
     replication.copyNow();
+    return { targets, problems: replication.problems };
+  }
+
+  it('is missing only on a living machine with a copy', () => {
+    expect(withImageOn([N1, N3]).missingOn).toEqual([N2]);
+    expect([withImageOn([N1, N2]).missingOn, withImageOn([N1], { dead: [N2] }).missingOn]).toEqual([[], []]);
+  });
+
+  it('is missing on the machine with its standby, while it has only backups', () => {
+    expect(withImageOn([N1, N2], { inSync: null }).missingOn).toEqual([N3]);
+  });
+
+  it.each([[[N1]], [[N1, N3]]])('goes there at once, and nowhere else, if %j have it', async (holders) => {
+    const { targets } = copyFrom(withImageOn(holders).peer);
     await vi.waitFor(() => expect(targets).toEqual([N2]));
+  });
+
+  it('goes there although a library fills most of the disk', async () => {
+    const { targets } = copyFrom(withImageOn([N1], { usedGib: 1980 }).peer);
+    await vi.waitFor(() => expect(targets).toEqual([N2]));
+  });
+
+  it.each([1990, 1999])('is reported as missing if it does not fit beside %d GiB', async (usedGib) => {
+    const { peer, missingOn } = withImageOn([N1], { usedGib });
+    const { targets, problems } = copyFrom(peer);
+    await vi.waitFor(() => expect(problems()).toEqual([expect.stringContaining('n2 has too little disk space')]));
+    expect([missingOn, targets]).toEqual([[N2], []]);
+  });
+
+  it('stays a problem if only the last of two machines gets it', async () => {
+    const { targets, problems } = copyFrom(withImageOn([N1], { inSync: [N1, N2, N3] }).peer, N2);
+    await vi.waitFor(() => expect(problems()).toEqual([expect.stringContaining('the engine refused it')]));
+    expect(targets).toEqual([N2, N3]);
+  });
+
+  it('makes the estimates of a failover longer while the successor lacks it', () => {
+    const estimates = (holders: readonly string[]) => {
+      const { view, taskView } = withImageOn(holders);
+      return [whatIf(view, N1).losses[0]?.expectedMs, taskView().data?.recoveryMs];
+    };
+    expect(estimates([N1, N2])).toEqual([3000, 3000]);
+    expect(estimates([N1, N3])).toEqual([13_000, 13_000]);
   });
 });

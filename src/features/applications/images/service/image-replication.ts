@@ -1,13 +1,15 @@
 import { reportedLedger, roomFor } from '#core/space/ledger.ts';
 import { toTaskOrgError } from '#model/errors.ts';
-import { currentPins, pinFor, pinnedReference } from '#model/image-pin.ts';
+import { dataSetOf } from '#model/backups.ts';
+import { currentPins, missingImage, pinFor, pinnedReference } from '#model/image-pin.ts';
 import { canRun, lacksVariant } from '#model/platform.ts';
 import type { ImageCatalog } from '#ports/image-catalog.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { type SoleImage, soleImages } from '#core/state/sole-images.ts';
 import { dataLocation } from '#core/state/data-location.ts';
+import { peerName } from '#core/state/peer-name.ts';
 import { coalesce } from '#driver/coalesce.ts';
-import type { NodeFacts } from '#model/facts.ts';
+import { type NodeFacts, standbyPercent } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -19,7 +21,7 @@ import { startRounds } from '#services/rounds.ts';
 import type { ImageOperations } from './image-operations.ts';
 
 // A task cannot fail over if its image exists only on the machine that died. So the sole holder of a running task's
-// image copies it to a second machine. A task with a replicated volume can fail over only to a copy of that, so its machine
+// image copies it to a second machine. A task with data fails over to a machine with a copy or a standby of that, so its machine
 // copies the image there too. Exactly one machine is responsible for each copy, with no need for agreement.
 
 /** Short, because a task cannot fail over while its pinned image is on its own machine only. */
@@ -70,33 +72,33 @@ export function secondHolder(
         facts.nodeId !== view.self &&
         (canRun(facts.arch, platform) || facts.emulates?.includes(platform)) &&
         !lacksVariant(facts, { platform, variant }) &&
-        mayTake(view, facts, sizeBytes),
+        takesContainers(view, facts) &&
+        hasRoom(facts, sizeBytes),
     )
     .sort((a, b) => rendezvousScore(hashText(b.nodeId), key) - rendezvousScore(hashText(a.nodeId), key));
   return best?.nodeId;
 }
 
-function mayTake(view: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number): boolean {
-  return (
-    facts.runtimes.includes('docker') &&
-    !facts.witness &&
-    view.state().peers.get(facts.nodeId)?.availability === 'active' &&
-    roomFor('spare-image', reportedLedger(facts)) > sizeBytes * DISK_FACTOR
-  );
-}
+const takesContainers = (view: Pick<Peer, 'state'>, { runtimes, witness, nodeId }: NodeFacts): boolean =>
+  runtimes.includes('docker') && !witness && view.state().peers.get(nodeId)?.availability === 'active';
 
-/** The machines that would take over a task's replicated volume and lack its image. `from` runs the task. */
+const hasRoom = (facts: NodeFacts, sizeBytes: number): boolean =>
+  roomFor('spare-image', reportedLedger(facts)) > sizeBytes * DISK_FACTOR;
+
+/** The machines with an in-sync copy or a standby of a task's data that lack its image, with or without room for it. `from` runs the task. */
 export function imageGaps(view: View, task: TaskRecord): { image: string; from: NodeId; to: NodeFacts }[] {
   const { spec, slots } = task;
   return (spec.imagePins === undefined ? [] : slots).flatMap((slot) => {
     const data = dataLocation(view.state(), task, slot);
-    if (data.kind !== 'replicated' || slot.state.kind !== 'assigned') return [];
+    if (slot.state.kind !== 'assigned' || (data.kind !== 'replicated' && !(spec.backup ?? spec.group))) return [];
     const from = slot.state.node;
-    const copies = healthy(view).filter((one) => one.nodeId !== from && data.intact.includes(one.nodeId));
-    return copies.flatMap((to) => {
-      const pin = pinFor(spec, to.arch, to.emulates);
-      const image = pin && !lacksVariant(to, pin) && pinnedReference(spec.image, pin);
-      return image && !to.images.includes(image) && mayTake(view, to, 0) ? { image, from, to } : [];
+    const set = spec.group === undefined ? dataSetOf(spec.name, slot.slot) : dataSetOf(spec.group, 0);
+    const hasData = (one: NodeFacts): boolean =>
+      data.kind === 'replicated' ? data.intact.includes(one.nodeId) : standbyPercent(one, set) > 0;
+    const successors = healthy(view).filter((one) => one.nodeId !== from && hasData(one) && takesContainers(view, one));
+    return successors.flatMap((to) => {
+      const [pin, image] = [pinFor(spec, to.arch, to.emulates), missingImage(spec, to)];
+      return pin && image && !lacksVariant(to, pin) ? { image, from, to } : [];
     });
   });
 }
@@ -140,33 +142,40 @@ export function startImageReplication(deps: {
     const wanted = new Set([...gaps.map(({ image }) => image), ...imagesOnlyHere(peer)]);
     for (const image of failures.keys()) if (!wanted.has(image)) failures.delete(image);
     const due = [...wanted].filter((image) => (failures.get(image)?.retryAt ?? 0) <= clock.mono());
-    if (due.length === 0 || !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0)))
-      return;
+    const mayTake = (one: NodeFacts): boolean =>
+      one.nodeId !== peer.self && takesContainers(peer, one) && hasRoom(one, 0);
+    if (due.length === 0 || (gaps.length === 0 && !healthy(peer).some(mayTake))) return;
     const here = await imageStore.list(signal);
     for (const image of due) {
       const found = here.find(({ references }) => references.some((one) => normalizeImage(one) === image));
       const version = await deps.catalog.identify(image, signal);
       const sizeBytes = found?.sizeBytes ?? 0;
-      const copies = gaps.flatMap((gap) =>
-        gap.image === image && mayTake(peer, gap.to, sizeBytes) ? gap.to.nodeId : [],
-      );
+      const successors = gaps.flatMap((gap) => (gap.image === image ? gap.to : []));
+      const copies = successors.flatMap((to) => (hasRoom(to, sizeBytes) ? to.nodeId : []));
       const needsSecond = found && version && copies.length === 0 && imagesOnlyHere(peer).includes(image);
       const second = needsSecond ? secondHolder(peer, image, sizeBytes, version.platform, version.variant) : undefined;
-      for (const to of new Set(second ? [second] : copies)) await copy(image, to);
+      const reasons: string[] = [];
+      for (const to of new Set(second ? [second] : copies)) reasons.push(...(await copy(image, to)));
+      for (const { nodeId } of new Set(successors.filter((to) => !hasRoom(to, sizeBytes))))
+        reasons.push(`${peerName(peer.state(), nodeId)} has too little disk space for it; see task-org df`);
+      const problem = `the image ${image} cannot be copied to a second machine: ${reasons.join('; ')}`;
+      if (reasons.length > 0)
+        failures.set(image, { problem: problem.slice(0, MAX_PROBLEM_CHARS), retryAt: clock.mono() + RETRY_MS });
+      else failures.delete(image);
     }
   });
 
-  async function copy(image: string, to: NodeId): Promise<void> {
+  /** Resolves with the reason if it fails. */
+  async function copy(image: string, to: NodeId): Promise<string[]> {
     try {
       await operations.bring(image, to, () => {}, AbortSignal.any([signal, AbortSignal.timeout(BRING_MS)]));
-      failures.delete(image);
       log.info({ image, to }, 'image copied to a second machine');
+      return [];
     } catch (error) {
       signal.throwIfAborted();
       const { message, hint } = toTaskOrgError(error);
-      const problem = `the image ${image} cannot be copied to a second machine: ${message}${hint ? `; ${hint}` : ''}`;
-      failures.set(image, { problem: problem.slice(0, MAX_PROBLEM_CHARS), retryAt: clock.mono() + RETRY_MS });
       log.warn({ image, to, error: message }, 'copying an image to a second machine failed');
+      return [hint ? `${message}; ${hint}` : message];
     }
   }
 
