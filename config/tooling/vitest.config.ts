@@ -37,7 +37,7 @@ const SLOW_UNITS = [
   'fuzz/fuzz',
   'rewording',
   'storage/chunks/parallel-sealer',
-  'storage/snapshots/{consistency,integrity,pause,restore-cache,restore-during-download,reusing,tracking,update,update-cost,update-crashes}',
+  'storage/snapshots/{baseline,consistency,integrity,pause,restore-cache,restore-during-download,reusing,tracking,update,update-cost,update-crashes}',
   'storage/transfer/chunk-exchange',
   'tooling/skip-reporter',
 ].map((name) => `test/${name}.test.ts`);

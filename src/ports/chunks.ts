@@ -23,6 +23,8 @@ export interface ChunkFiles {
   rememberPiece(id: ChunkId, from: number, bytes: Uint8Array): void;
   /** Whether `bytes` equal the chunk's at offset `from`, by the cached hash and without loading it. Undefined if none is cached. */
   matchesPiece(id: ChunkId, from: number, bytes: Uint8Array): boolean | undefined;
+  /** Only where content is sent instead of stored: whether these bytes would get that id. */
+  isSentAs?(id: ChunkId, plain: Uint8Array): boolean;
   /** Stores a chunk from a peer, in stored form. Throws invalid_input if the bytes do not match the id. Durable after `flush`. */
   accept(id: ChunkId, stored: Uint8Array): void;
   /** The verified stored form in a new buffer, or undefined if the chunk is missing or damaged. */

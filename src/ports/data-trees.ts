@@ -40,16 +40,15 @@ export interface DataTrees {
   updateChunks(from: ChunkId, root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
    * Lets the next capture of `set` skip the files that are not changed from now on, as after a restore. The caller knows that the
-   * directories equal `root`, and that nothing writes there yet. Or it knows that `root` has all that was written before `sinceMs`
-   * (since 1970), and that every later write has changed its file's times.
+   * directories equal `root`, and that nothing writes there yet.
    */
-  markUnchanged(
-    set: string,
-    root: ChunkId,
-    parts: readonly DataPart[],
-    signal: AbortSignal,
-    sinceMs?: number,
-  ): Promise<void>;
+  markUnchanged(set: string, root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<void>;
+  /**
+   * Continues the tracking of `set` on a new mount, if its last capture was `root`. The caller knows that the file system is the one
+   * of that capture, and that nothing has written to the parts since or does so yet. It waits for a running capture until `signal`
+   * aborts. False if the tracking has ended.
+   */
+  resumeTracking(set: string, root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<boolean>;
   /** Like `chunksOf`, without the content chunks. */
   indexChunksOf(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
@@ -280,6 +279,15 @@ export type StoredContents = ReadonlyMap<string, readonly { readonly chunk: Chun
 /** Tracking ends this long after a set's last capture. */
 export const TRACKED_IDLE_MS = 15 * 60_000;
 
+/** What has changed since a snapshot of parts that are on a block device of their own. It holds across crashes and machines. */
+export interface Baseline {
+  readonly root: ChunkId;
+  /** Before the capture of `root` began, in ms since 1970. Every later change has a later time, if its time has reached the disk. */
+  readonly sinceMs: number;
+  /** The ranges of the device that may have been written since before that capture, in order and without overlaps. */
+  readonly written: readonly Extent[];
+}
+
 export interface CaptureRequest {
   /** Names the data set, which selects its scan cache on this machine. */
   readonly set: string;
@@ -301,6 +309,8 @@ export interface CaptureRequest {
    * that its writer cannot reach by another name.
    */
   readonly tracking?: 'use' | 'keep' | 'continue' | undefined;
+  /** Takes the place of the scan cache if that is missing or from another mount. Needs `previous`, and its own index here. */
+  readonly baseline?: Baseline | undefined;
   /** The file system holds little else than the parts, so tracking may watch all of it. */
   readonly ownsFileSystem?: boolean | undefined;
   /**

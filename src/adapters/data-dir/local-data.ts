@@ -37,10 +37,11 @@ const Stamp = Type.Object({
   unflushed: Type.Optional(Type.Literal(true)),
   updatingTo: Type.Optional(Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 }))),
   differing: Type.Optional(Type.Array(Type.String())),
-  left: Type.Optional(
+  baseline: Type.Optional(
     Type.Object({
       root: Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 })),
-      generation: GenerationSchema,
+      volume: Type.String({ maxLength: 128 }),
+      period: Type.Number(),
       sinceMs: Type.Number(),
     }),
   ),

@@ -50,11 +50,16 @@ export interface LocalStamp extends DataStamp {
   readonly updatingTo?: ChunkId;
   /** Paths, as a backup names them, whose content differed from `root` although their times did not. A restore repairs them. */
   readonly differing?: readonly string[];
-  /**
-   * The replica of `generation` left its replicated volume in order. `root` has all that it wrote before `sinceMs`, and the times of
-   * its later writes are on disk. Void unless both equal the stamp's, because other code copies this field with the rest.
-   */
-  readonly left?: { readonly root: ChunkId; readonly generation: Generation; readonly sinceMs: number };
+  /** Only in a replicated volume. It stays true whatever is written later, so it may be copied with the other fields. */
+  readonly baseline?: StoredBaseline;
+}
+
+/** The backup `root` has all that was written to the replicated volume with the id `volume` before `period` and before `sinceMs`. */
+export interface StoredBaseline {
+  readonly root: ChunkId;
+  readonly volume: string;
+  readonly period: number;
+  readonly sinceMs: number;
 }
 
 type SlotGenerations = Pick<SlotRecord, 'generation' | 'grewFrom'>;

@@ -9,12 +9,12 @@ import { lengthOf, omitUnread } from './checkpoint.ts';
 import { closing, closingFd } from './closing.ts';
 import { type Contents, type ContentChunker, PACKED_BYTES } from './contents.ts';
 import { changesIn, flushChanges } from './flush-changes.ts';
+import { unchangedContents } from './index-cache.ts';
 import { IndexWriter, type PartTree } from './index-writer.ts';
 import { type ScanCache, type Mounts, saveScanCache } from './scan-cache.ts';
 import type { PartWatch } from './part-watch.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
-import { unchangedContents } from './restore-cache.ts';
 import { removeSegments, type SegmentedCache, saveSegmentedCache } from './segmented-cache.ts';
 import { type FileStat, flushFilesystem, openFile, statAt, textOf, writeDirtyPages, xattrsOf } from './system-calls.ts';
 import { TrackedScan } from './tracked-scan.ts';
@@ -60,6 +60,7 @@ export interface CaptureJob {
   readonly stored?: CaptureRequest['stored'];
   readonly unchanged?: CaptureRequest['unchanged'];
   readonly tracking?: CaptureRequest['tracking'];
+  readonly baseline?: CaptureRequest['baseline'];
   readonly stepMs?: number | undefined;
   readonly ownsFileSystem?: boolean | undefined;
   readonly cachePath: string;
@@ -311,7 +312,11 @@ export class CaptureRun {
     );
     if (stored) return { pieces: stored.map((piece) => ({ ...piece, from: 0, tag: undefined })), digest: undefined };
     const before = this.#contents.isFragmented(node.content, size) ? undefined : node.content;
-    return this.#contents.storeStretches(this.#contents.compare(fd, node.stat, before), read);
+    const partly = this.#start.cache.partlyWritten?.get(node);
+    const unwritten = partly && sameStat(partly.stat, node.stat) ? partly.unwritten : undefined;
+    const isUnchanged = (piece: Piece, at: number): boolean =>
+      unwritten?.has(piece) || this.#contents.isUnchanged(fd, at, piece);
+    return this.#contents.storeStretches(this.#contents.compare(fd, node.stat, before, isUnchanged), read);
   }
 
   #withFile(node: TreeNode, open: OpenPath, use: (fd: number, directory: number) => void): void {

@@ -7,10 +7,11 @@ import type { Stage } from './capture-stages.ts';
 import type { ChangeTracker } from './change-tracker.ts';
 import { captureTogether } from './common-capture.ts';
 import { Contents, type ContentChunker } from './contents.ts';
-import { mountIdentity } from './mount-identity.ts';
+import { cacheFromIndex } from './index-cache.ts';
+import { mountsOf } from './mount-identity.ts';
 import { withHighPriority } from './priority.ts';
-import { loadRestoreCache } from './restore-cache.ts';
-import { emptyScanCache, loadScanCache, type Mounts } from './scan-cache.ts';
+import { isOfTheseMounts, loadRestoreCache } from './restore-cache.ts';
+import { emptyScanCache, loadScanCache } from './scan-cache.ts';
 import { loadSegmentedCache, needsRewrite, openSegmentedCache } from './segmented-cache.ts';
 import { NeedsFullScan } from './tree.ts';
 
@@ -40,8 +41,8 @@ export function* captureTrees(
   tracker?: ChangeTracker,
   answer: () => MeetingAnswer = () => 'alone',
 ): Generator<Stage, void, undefined> {
-  const mounts: Mounts = new Map(job.parts.map(({ name, path }) => [name, mountIdentity(path)]));
-  const { cachePath, previous } = job;
+  const mounts = mountsOf(job.parts);
+  const { cachePath, previous, baseline } = job;
   const ctx = { job, mounts, chunks, chunker, clock, tracker, answer, guard: tracker?.draining(guard) ?? guard };
   // The chunks of `previous` are kept while it is the set's last snapshot, so a tracked capture does not look for them.
   const tracked =
@@ -63,12 +64,16 @@ export function* captureTrees(
     if (chunks.exists(id)) reused.add(id);
     return reused.has(id);
   };
+  const fromBaseline =
+    previous === null || baseline === undefined || isOfTheseMounts(cachePath, previous, mounts)
+      ? undefined
+      : cacheFromIndex({ ...baseline, wasUsed: true }, job.parts, chunks, ctx.guard);
   const loaded =
-    previous === null
+    previous === null || fromBaseline !== undefined
       ? undefined
       : (loadScanCache(cachePath, previous, mounts, hasChunk) ??
         loadSegmentedCache(cachePath, previous, mounts, hasChunk));
-  const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
+  const cache = fromBaseline ?? loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
   collectIfGrown();
   tracker?.beforeFullScan(job, cache.parts, ctx.guard);
   yield* captureFrom(ctx, { cache, reused, isStale: loaded === undefined, begunAt });

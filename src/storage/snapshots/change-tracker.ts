@@ -39,6 +39,10 @@ export class ChangeTrackers {
     return tracker;
   }
 
+  find(set: string): ChangeTracker | undefined {
+    return this.#trackers.get(set);
+  }
+
   #drain(): void {
     let events = 0;
     for (const [set, tracker] of this.#trackers)
@@ -69,7 +73,7 @@ export class ChangeTracker {
   usedAt = 0;
   readonly #freeWatches: () => number;
   /** The parts and their mounts, as text. */
-  #watched = '';
+  #watched = { parts: '', mounts: '' };
   /** The result of the last capture. Undefined if it failed. */
   #root: ChunkId | undefined;
   #scanDueAt = 0;
@@ -105,8 +109,9 @@ export class ChangeTracker {
 
   /** Call first in every capture. True if it may rely on the watches for all that changed since `previous`. */
   begin({ parts, previous, tracking }: TrackedJob, mounts: Iterable<unknown>, guard: () => void): boolean {
-    const [watched, isNext] = [JSON.stringify([parts, ...mounts]), previous === this.#root];
-    if (watched !== this.#watched) this.stop();
+    const watched = { parts: JSON.stringify(parts), mounts: JSON.stringify([...mounts]) };
+    const isNext = previous === this.#root;
+    if (watched.parts !== this.#watched.parts || watched.mounts !== this.#watched.mounts) this.stop();
     this.#watched = watched;
     this.#root = undefined;
     this.#orStop(guard, () => {
@@ -115,6 +120,19 @@ export class ChangeTracker {
     const isComplete = this.watches.length > 0 && !this.watches.some((watch) => watch.needsFullScan);
     const isAllowed = tracking === 'continue' || (tracking === 'use' && performance.now() < this.#scanDueAt);
     return isNext && isComplete && isAllowed;
+  }
+
+  /** See `DataTrees.resumeTracking`. */
+  resume(root: ChunkId, parts: readonly DataPart[], mounts: Iterable<unknown>): boolean {
+    if (root !== this.#root || JSON.stringify(parts) !== this.#watched.parts) return false;
+    this.#watched.mounts = JSON.stringify([...mounts]);
+    this.#orStop(
+      () => {},
+      () => {
+        for (const watch of this.watches) watch.resume();
+      },
+    );
+    return this.watches.length > 0;
   }
 
   /** Starts the watches on the directories that the cache knows, so that this scan is the last that tracking needs. */

@@ -161,7 +161,8 @@ export class Contents {
       free(plain);
       return isSame;
     } catch {
-      return false; // the chunk is missing or damaged, so the data is stored again
+      // If the chunk should be here, it is missing or damaged, and the data is stored again.
+      return from === 0 && this.#chunks.isSentAs?.(chunk as ChunkId, bytes) === true;
     }
   }
 

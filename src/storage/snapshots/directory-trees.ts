@@ -93,6 +93,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       stored: request.stored,
       unchanged: request.unchanged,
       tracking: request.tracking,
+      baseline: request.baseline,
       stepMs: request.stepMs,
       ownsFileSystem: request.ownsFileSystem,
       cachePath: cachePathOf(request.set),
@@ -221,8 +222,12 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       ),
     measureLoss: (request, signal) =>
       flagged(signal, (flag) => standbys.run(signal, (thread) => thread.call('measureLoss', { request, flag }, NEVER))),
-    markUnchanged: (set, root, parts, signal, sinceMs) =>
-      reader.call('markUnchanged', { root, parts, sinceMs, cachePath: cachePathOf(set) }, signal),
+    markUnchanged: (set, root, parts, signal) =>
+      reader.call('markUnchanged', { root, parts, cachePath: cachePathOf(set) }, signal),
+    resumeTracking: (set, root, parts, signal) =>
+      captures.run(signal, (thread) =>
+        thread.call('resumeTracking', { root, parts, cachePath: cachePathOf(set) }, NEVER),
+      ),
     updateChunks: (from, root, signal) => reader.stream('updateChunks', { from, root }, signal),
     indexChunksOf: (root, signal) => reader.stream('indexChunksOf', root, signal),
     prewarm: async (sizeBytes = 0) => {

@@ -141,6 +141,12 @@ export class PartWatch {
     }
   }
 
+  /** Marks the file system again after a remount. The directories keep their handles. */
+  resume(): void {
+    if (this.#ownsFileSystem) closing(new Directories(this.#path), (at) => markFileSystem(this.#queue, at.fd('')));
+    else this.isLost = true;
+  }
+
   beforeFullScan(): void {
     this.drain();
     this.needsFullScan = false;

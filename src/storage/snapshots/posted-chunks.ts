@@ -117,6 +117,11 @@ export function postedChunks(
     has: () => local !== undefined,
     exists: () => local !== undefined,
     load: (id) => local?.load(id) ?? unavailable(),
+    isSentAs: (id, plain) => {
+      const { digest, stored } = seal(plain);
+      free(stored);
+      return chunkIdOf(digest) === id;
+    },
     raw: unavailable,
     rememberPiece: unavailable,
     matchesPiece: unavailable,

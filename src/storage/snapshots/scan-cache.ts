@@ -30,6 +30,14 @@ export interface ScanCache {
   readonly parts: readonly PartTree[];
   readonly leaves: LeafRows;
   readonly tagKey: Uint8Array;
+  /** Files of which only some pieces have to be read. It is never saved. */
+  readonly partlyWritten?: ReadonlyMap<TreeNode, PartlyWritten>;
+}
+
+/** The pieces that a file still has, for as long as it has this `stat`. */
+export interface PartlyWritten {
+  readonly stat: FileStat;
+  readonly unwritten: ReadonlySet<Piece>;
 }
 
 export const emptyScanCache = (): ScanCache => ({
@@ -223,6 +231,10 @@ export function fillNodes(
     nodes.push(node);
   }
   return nodes;
+}
+
+export function setDevice({ stats }: NodeColumns, device: number): void {
+  for (let at = SLOT.device; at < stats.length; at += FIELDS.length) stats[at] = device;
 }
 
 function statOf(columns: NodeColumns, index: number): FileStat {

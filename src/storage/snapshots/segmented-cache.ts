@@ -2,11 +2,12 @@ import { hash } from 'node:crypto';
 import { closeSync, fdatasyncSync, mkdirSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { deserialize, serialize } from 'node:v8';
-import type { ChunkId } from '#model/backups.ts';
+import type { ChunkId, DataPart } from '#model/backups.ts';
 import { partitionPoint } from '#model/binary-search.ts';
 import { isBelow } from '#model/data-paths.ts';
 import { compareNames } from './comparing.ts';
 import type { IndexWriter, LeafRows, PartTree, Segment } from './index-writer.ts';
+import { directoryAt } from './mount-identity.ts';
 import { invalidateWastefulPacks } from './packs.ts';
 import { readerOf } from './read-at.ts';
 import {
@@ -16,6 +17,7 @@ import {
   nodeColumnsOf,
   readCacheFile,
   type ScanCache,
+  setDevice,
   writeCacheFile,
 } from './scan-cache.ts';
 import { markAllUnknown, NeedsFullScan } from './tree.ts';
@@ -39,6 +41,8 @@ interface Table {
   readonly root: ChunkId;
   readonly tagKey: Uint8Array;
   readonly mounts: Mounts;
+  /** The number that the device has got at a remount. It replaces the one that is stored with each node. */
+  readonly device?: number | undefined;
   /** The size of the second file. */
   readonly end: number;
   readonly parts: ReadonlyMap<string, readonly StoredSegment[]>;
@@ -65,8 +69,17 @@ export function openSegmentedCache(
   const table = readCacheFile(path) as Table | undefined;
   if (table?.version !== VERSION || table.root !== root) return undefined;
   const leaves: LeafRows = new Map();
-  const parts = [...table.parts].map(([name, segments]) => new PartialTree(name, segments, path, leaves, hasChunk));
+  const parts = [...table.parts.keys()].map((name) => new PartialTree(name, table, path, leaves, hasChunk));
   return { root, tagKey: table.tagKey, parts, leaves, table };
+}
+
+/** Makes the cache of `root` valid for a new mount of the file system that holds all parts. False if there is no such cache. */
+export function moveSegmentedCache(path: string, root: ChunkId, [part]: readonly DataPart[], mounts: Mounts): boolean {
+  const table = openSegmentedCache(path, root, () => true)?.table;
+  const device = part && directoryAt(part.path)?.device;
+  if (table === undefined || device === undefined) return false;
+  writeCacheFile(path, { ...table, mounts, device } satisfies Table);
+  return true;
 }
 
 export function needsRewrite({ table }: SegmentedCache): boolean {
@@ -128,7 +141,7 @@ export function saveSegmentedCache(
     closeSync(fd);
   }
   if (opened === undefined) renameSync(file, segmentsPath(path));
-  writeCacheFile(path, { ...cache, version: VERSION, end, parts } satisfies Table);
+  writeCacheFile(path, { ...cache, version: VERSION, device: opened?.table.device, end, parts } satisfies Table);
 }
 
 function depthOf(node: TreeNode): number {
@@ -146,6 +159,7 @@ export class PartialTree implements PartTree {
   readonly name: string;
   readonly root = placeholder('', undefined);
   readonly #segments: readonly StoredSegment[];
+  readonly #device: number | undefined;
   readonly #path: string;
   /** Receives the leaves of the loaded segments. */
   readonly #leaves: LeafRows;
@@ -154,13 +168,14 @@ export class PartialTree implements PartTree {
 
   constructor(
     name: string,
-    segments: readonly StoredSegment[],
+    { parts, device }: Table,
     path: string,
     leaves: LeafRows,
     hasChunk: (id: ChunkId) => boolean,
   ) {
     this.name = name;
-    this.#segments = segments;
+    this.#segments = parts.get(name) ?? [];
+    this.#device = device;
     this.#path = path;
     this.#leaves = leaves;
     this.#hasChunk = hasChunk;
@@ -215,6 +230,7 @@ export class PartialTree implements PartTree {
     for (const name of segment.first.split('/').slice(0, -1)) above.push(childOf(above.at(-1) as TreeNode, name));
     this.#loaded.add(segment);
     for (const [leaf, rows] of segment.leaves) this.#leaves.set(leaf, rows);
+    if (this.#device !== undefined) setDevice(stored, this.#device);
     return fillNodes(stored, this.#hasChunk, (name, stat, i) => {
       const depth = stored.depths[i] as number;
       above[depth] = depth === 0 ? this.root : childOf(above[depth - 1] as TreeNode, name, stat);

@@ -16,6 +16,8 @@ import { bindLibc } from './libc-symbols.ts';
 /** Linux's limits for a name and a path. */
 export const NAME_BYTES = 255;
 export const PATH_BYTES = 4095;
+/** `FileStat.device` is the major number times this, plus the minor one. */
+export const MINORS = 2 ** 20;
 const ZEROS_BYTES = 1024 * 1024;
 const XATTR_LIST_BYTES = 64 * 1024;
 const XATTR_VALUE_BYTES = 64 * 1024;
@@ -117,6 +119,7 @@ const PROTOTYPES = [
   'int name_to_handle_at(int, uintptr_t, uintptr_t, uintptr_t, int)',
   'int open_by_handle_at(int, uintptr_t, int)',
   'int fcntl(int, int, int)',
+  'int ioctl(int, ulong, uintptr_t)',
   'int malloc_trim(size_t)',
 ] as const;
 type NameOf<Prototype> = Prototype extends `${string} ${infer Name}(${string}` ? Name : never;
@@ -204,7 +207,7 @@ export function statAt(directory: number, name: string): FileStat | undefined {
     size: wide(STATX.size),
     blocks: wide(STATX.blocks),
     links: view.getUint32(STATX.links, true),
-    device: view.getUint32(STATX.devMajor, true) * 2 ** 20 + view.getUint32(STATX.devMinor, true),
+    device: view.getUint32(STATX.devMajor, true) * MINORS + view.getUint32(STATX.devMinor, true),
     inode: wide(STATX.inode),
     mtime: compact(Number(view.getBigInt64(STATX.mtime, true))),
     mtimeNs: view.getUint32(STATX.mtimeNs, true),

@@ -32,6 +32,8 @@ import { type ChunkOutlet, postedChunks } from './posted-chunks.ts';
 import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
+import { mountsOf } from './mount-identity.ts';
+import { moveSegmentedCache } from './segmented-cache.ts';
 import { recordRestored, recordUnchanged } from './restore-cache.ts';
 import { chunksOf, indexChunksOf, list, partsOf, read, readAll, walk } from './reading.ts';
 import { type ChunkInlet, RemoteContent } from './remote-content.ts';
@@ -134,6 +136,12 @@ export class TreeWorkerMethods {
 
   markUnchanged(job: Parameters<typeof recordUnchanged>[0]): void {
     recordUnchanged(job);
+  }
+
+  resumeTracking({ root, parts, cachePath }: Parameters<typeof recordUnchanged>[0]): boolean {
+    const mounts = mountsOf(parts);
+    const isResumed = this.#trackers.find(cachePath)?.resume(root, parts, mounts) === true;
+    return isResumed && moveSegmentedCache(cachePath, root, parts, mounts);
   }
 
   measureUpdate({

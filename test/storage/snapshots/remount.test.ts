@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from
 import { join } from 'node:path';
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import { readCacheFile, writeCacheFile } from '#storage/snapshots/scan-cache.ts';
+import * as systemCalls from '#storage/snapshots/system-calls.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { describeTree, never, treesForTest } from '#test/fixtures/trees.ts';
@@ -42,9 +43,12 @@ it('a cache of version 1 that lists the volume as empty is not believed, even wi
   expect(await restored((await capture(volume, root)).root)).toEqual(describeTree(volume));
 });
 
-it.skipIf(lacks('root', 'program:mke2fs')).each(['captured', 'restored'])(
+it.skipIf(lacks('root', 'program:mke2fs')).each(['captured', 'restored', 'captured before Linux 6.8'])(
   'a file that was %s is read again after a remount, although its times are the same',
   async (how) => {
+    const mountId = vi.spyOn(systemCalls, 'uniqueMountId');
+    onTestFinished(() => mountId.mockRestore());
+    if (how.endsWith('6.8')) mountId.mockReturnValue(undefined);
     const { trees, dir, parts, capture, restored } = setUp();
     const [image, mount] = [join(dir, 'disk'), join(dir, 'mount')];
     const volume = join(mount, 'volume');
@@ -57,7 +61,7 @@ it.skipIf(lacks('root', 'program:mke2fs')).each(['captured', 'restored'])(
       return await work().finally(() => execFileSync('umount', [mount]));
     };
     const root = await mounted(async () => {
-      const source = how === 'captured' ? volume : join(dir, 'source');
+      const source = how === 'restored' ? join(dir, 'source') : volume;
       mkdirSync(source);
       writeFileSync(join(source, 'file'), 'content before the cut');
       const taken = await capture(source, null);

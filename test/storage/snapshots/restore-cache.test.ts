@@ -160,34 +160,3 @@ describe('the first snapshot after a restore', () => {
     );
   });
 });
-
-it('reads only what has changed since a snapshot of another machine, also in directories that changed places', async () => {
-  const volume = mkdtempSync(join(dir, 'volume-'));
-  for (const name of ['one', 'two', 'photos']) {
-    mkdirSync(join(volume, name));
-    writeFileSync(join(volume, name, 'version'), name);
-    utimesSync(join(volume, name, 'version'), 1, 1);
-  }
-  writeFileSync(join(volume, 'photos/resting'), bytesOf(8 * MIB, 1));
-  await settled();
-  const sinceMs = Date.now();
-  const { root } = await capture(volume, null);
-  await settled();
-  for (const [from, to] of [
-    ['one', 'aside'],
-    ['two', 'one'],
-    ['aside', 'two'],
-  ] as const)
-    renameSync(join(volume, from), join(volume, to));
-  writeFileSync(join(volume, 'photos/version'), 'PHOTOS');
-  utimesSync(join(volume, 'photos/version'), 1, 1);
-  await settled();
-
-  await trees.markUnchanged('successor', root, parts(volume), never, sinceMs);
-  const before = bytesRead();
-  const next = await trees.capture({ set: 'successor', parts: parts(volume), previous: root }, never);
-  expect(bytesRead() - before).toBeLessThan(2 * MIB);
-  const copy = mkdtempSync(join(dir, 'copy-'));
-  await trees.restore(next.root, parts(copy), never);
-  expect(describeTree(copy)).toEqual(describeTree(volume));
-});

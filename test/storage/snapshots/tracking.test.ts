@@ -286,7 +286,7 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3', 'program:mke2fs'))(
     });
 
     it('end when the file system is unmounted, although an older kernel gives the next mount the same identity', async () => {
-      const identity = vi.spyOn(mounts, 'mountIdentity').mockReturnValue('the same');
+      const identity = vi.spyOn(mounts, 'mountsOf').mockReturnValue(new Map([['work', 'the same']]));
       onTestFinished(() => identity.mockRestore());
       const { dir, run, isTracked, settle } = await trackedVolume(5, 0, true);
       await settle();

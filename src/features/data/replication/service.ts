@@ -66,6 +66,7 @@ export async function openMountedVolumes({ dataDir, driver, log }: FeatureContex
       return isCurrent && mount.status.stalledMs === 0 ? dataRootOf(dataDir, set) : undefined;
     },
     sizeBytesOf: (set) => mountOf(set)?.status.sizeBytes,
+    writtenSince: async (set, since) => await (await openLink()).call('writtenSince', { set, since }),
     close: async (set, signal) => {
       const mountId = mountOf(set)?.mountId;
       if (link !== undefined && mountId !== undefined) await unlessAborted(link.call('handOver', { mountId }), signal);

@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { partDirectory } from '#adapters/data-dir/data-root.ts';
@@ -180,6 +180,7 @@ describe('a slot with a replicated volume', () => {
       rootOf: () => root,
       isRecovering: () => false,
       sizeBytesOf: () => undefined,
+      writtenSince: vi.fn(async () => ({ id: 'a', period: 7, written: [{ offset: 0, length: 4096 }] })),
       close: async () => void steps.push('unmount'),
     };
     const propose: BackupContext['propose'] = (command) => {
@@ -196,39 +197,59 @@ describe('a slot with a replicated volume', () => {
     return steps;
   }
 
-  it.each([
-    ['a planned move', true, [1, 1]],
-    ['a crash', false, [0, 0]],
-  ])(
-    'has its file times trusted once after a planned move, and never after a crash: %s',
-    async (_name, isMoved, marks) => {
-      const { ctx, root, path } = await onVolume();
-      // Only large data is worth it.
-      truncateSync(join(path, 'n'), 2 ** 30);
-      const scheduler = cluster.scheduler(ctx);
-      await scheduler.backUpNow(SET);
-      if (isMoved) {
-        move();
-        await scheduler.beforeStop(replicaId);
-        await scheduler.afterStop(replicaId, true);
-      }
-      const markUnchanged = vi.fn(async () => {});
-      const successor = { ...ctx, trees: { ...ctx.trees, markUnchanged } };
-      const data = createVolumeData(successor, scheduler, { beforeRestore: () => async () => {} } as never);
+  describe('and its next backup', () => {
+    /** Backs the volume up, and starts its replica again after `meanwhile`. Returns what the next capture is asked for. */
+    async function nextCapture(meanwhile: (given: Awaited<ReturnType<typeof onVolume>>) => unknown = () => {}) {
+      const given = await onVolume();
+      const capture = vi.spyOn(given.ctx.blobs, 'captureInSteps');
+      const scheduler = cluster.scheduler(given.ctx);
+      const begunAt = Date.now();
+      const { root } = await scheduler.backUpNow(SET);
+      await meanwhile(given);
+      const data = createVolumeData(given.ctx, scheduler, { beforeRestore: () => async () => {} } as never);
       const { id: taskId, specVersion, spec } = cluster.records.task;
       const replica = { ...cluster.slot, taskId, specVersion, spec, exclusive: true };
-      for (const count of marks) {
-        await data.resume({
-          replica,
-          runtime: ctx.runtime('process') as Runtime,
-          root,
-          signal: never,
-          onProgress: () => {},
-        });
-        expect(markUnchanged).toHaveBeenCalledTimes(count);
-      }
-    },
-  );
+      const runtime = given.ctx.runtime('process') as Runtime;
+      await data.resume({ replica, runtime, root: given.root, signal: never, onProgress: () => {} });
+      vi.useRealTimers();
+      await scheduler.backUpNow(SET);
+      return { ...given, root, begunAt, request: capture.mock.lastCall?.[0] };
+    }
+
+    it('starts from what was written since the last one', async () => {
+      const { ctx, root, request } = await nextCapture();
+      expect(ctx.volumes.writtenSince.mock.calls).toEqual([
+        [SET, undefined],
+        [SET, 7],
+      ]);
+      expect(request).toMatchObject({ previous: root, baseline: { root, written: [{ offset: 0, length: 4096 }] } });
+    });
+
+    it('starts from the last recorded backup if a later snapshot was not recorded', async () => {
+      const { root, request } = await nextCapture(({ ctx, path }) => {
+        writeFileSync(join(path, 'n'), 'later');
+        return cluster.scheduler(ctx).backUpAhead(SET);
+      });
+      expect(request).toMatchObject({ previous: root, baseline: { root } });
+    });
+
+    it('has no baseline in a volume of another id', async () => {
+      const { request } = await nextCapture(({ ctx }) =>
+        ctx.volumes.writtenSince.mockResolvedValue({ id: 'b', period: 1, written: [] }),
+      );
+      expect(request?.baseline).toBeUndefined();
+    });
+
+    it('trusts no time that a clock which was behind at the start could have given', async () => {
+      const { begunAt, request } = await nextCapture(() => vi.setSystemTime(Date.now() - 3_600_000));
+      expect(request?.baseline?.sinceMs).toBeLessThan(begunAt - 3_500_000);
+    });
+
+    it('fails instead of reading everything if the volume server does not answer', async () => {
+      const failing = nextCapture(({ ctx }) => ctx.volumes.writtenSince.mockRejectedValue(new Error('not connected')));
+      await expect(failing).rejects.toThrow('not connected');
+    });
+  });
 
   it('is handed over without a backup', async () => {
     move();

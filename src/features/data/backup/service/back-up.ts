@@ -15,6 +15,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
+import { noteSavedHere, readBaselines, withBaseline } from './baselines.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { retryAfterRepair } from './differing-files.ts';
 import { withLoss } from './measure-loss.ts';
@@ -74,9 +75,10 @@ export async function backUp(
         : undefined,
   });
   let takenAt = begunAt;
+  const baselines = ctx.isSetAside ? undefined : await readBaselines(ctx, found, !settled, signal);
 
   async function take(trees: Pick<DataTrees, 'capture'>, s: AbortSignal): Promise<Omit<StoredSnapshot, 'holders'>> {
-    const deps = { trees, local: ctx.local };
+    const deps = { trees, local: ctx.local, baseline: baselines?.last };
     const snapshot = await (writer === undefined
       ? takeSnapshot(deps, currentStamp(), undefined, sequence, s)
       : groupWriters(ctx).snapshot(group, s, (members) =>
@@ -104,15 +106,16 @@ export async function backUp(
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
   const spanMs = settled ? 0 : Math.ceil(takenAt - begunAt);
   if (writer?.isUnrecorded) return recordOf(ctx, written, { ...taken, generation, sequence, holders, at, spanMs });
-  const markRecorded = (): Promise<void> =>
-    ctx.local.write({ ...written, parent: taken.root, recorded: true }, settled);
+  if (settled && baselines !== undefined) noteSavedHere(ctx, written);
+  const latest = withBaseline(written, baselines, taken.root);
+  const markRecorded = (): Promise<void> => ctx.local.write({ ...latest, parent: taken.root, recorded: true }, settled);
   // The parent must not be chosen from records that lack a backup which was committed late.
   if (ctx.unconfirmed.last(set) !== undefined) await (settled ? unlessAborted(ctx.catchUp(), signal) : ctx.catchUp());
   const stamp = currentStamp();
   const before = newest();
   if (before?.root === taken.root) {
     if (ctx.unconfirmed.last(set)?.root === taken.root) ctx.unconfirmed.confirmed(set);
-    if (stamp.parent !== taken.root || stamp.recorded !== true) await markRecorded();
+    if (stamp.parent !== taken.root || stamp.recorded !== true || latest !== written) await markRecorded();
     ctx.blobs.large.release(set, before.holders);
     return before;
   }

@@ -19,7 +19,6 @@ import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
 import { isEvacuated } from './evacuation.ts';
 import { handOver, handOverVolume } from './hand-over.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
-import { isLarge } from './large-data.ts';
 import { type RunningReplica, watchReplicas } from './present-replicas.ts';
 import { aimOf, hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
@@ -103,7 +102,7 @@ export function createBackupScheduler(
   const { peer, local, clock, log } = ctx;
   const entries = new Map<DataSetId, Entry>();
   /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
-  const stopping = new Map<ReplicaId, RunningReplica & Pick<Entry, 'capture'>>();
+  const stopping = new Map<ReplicaId, RunningReplica>();
   const savedAtStop = new Set<DataSetId>();
   const finalBackups = new Map<DataSetId, AbortSignal>();
   /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
@@ -253,7 +252,7 @@ export function createBackupScheduler(
     if (![...entries.values()].some(({ of }) => of.replicaId === replicaId)) replicasChanged();
     for (const [set, entry] of entries) {
       if (entry.of.replicaId !== replicaId) continue;
-      stopping.set(replicaId, { ...entry.of, ...(entry.capture && { capture: entry.capture }) });
+      stopping.set(replicaId, entry.of);
       remove(set);
       inProgress.get(set)?.cancel.abort();
       await inProgress.get(set)?.done.catch(() => {});
@@ -281,8 +280,7 @@ export function createBackupScheduler(
         : closing.signal;
       await untilStalled(ctx.locks, stallMs).urgent(set, until, async (s) => {
         finalBackups.set(set, s);
-        const last = isLarge(of?.capture?.backup) ? of?.capture : undefined;
-        if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, last, s);
+        if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, s);
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
         const found = await dataOf(ctx, set).local.stamp(set);
         const hasData = of?.hasStarted === true || (found !== undefined && found.partial !== true);

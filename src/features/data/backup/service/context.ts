@@ -8,7 +8,7 @@ import type { Command, CommandMeta } from '#model/commands.ts';
 import type { DiskSpace } from '#model/disk-space.ts';
 import type { Generation } from '#model/generation.ts';
 import type { Clock } from '#ports/clock.ts';
-import type { DataTrees } from '#ports/data-trees.ts';
+import type { DataTrees, Extent } from '#ports/data-trees.ts';
 import type { LocalData } from '#ports/local-data.ts';
 import type { Log } from '#ports/log.ts';
 import type { Runtime } from '#ports/runtime.ts';
@@ -27,6 +27,11 @@ export interface MountedVolumes {
   sizeBytesOf(set: DataSetId): number | undefined;
   /** Whether the set's application has just started on its volume, and may still be replaying its log. */
   isRecovering(set: DataSetId): boolean;
+  /** The volume's id, the period that all later writes belong to, and the ranges of its device that were written in `since` or later. */
+  writtenSince(
+    set: DataSetId,
+    since: number | undefined,
+  ): Promise<{ readonly id: string; readonly period: number; readonly written: readonly Extent[] }>;
   /** Flushes and unmounts the set's volume, if it is mounted here. */
   close(set: DataSetId, signal: AbortSignal): Promise<void>;
 }

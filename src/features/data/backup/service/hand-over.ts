@@ -4,8 +4,6 @@ import type { TakenBackup } from '#model/backups.ts';
 import type { Command } from '#model/commands.ts';
 import type { SlotRecord } from '#model/records.ts';
 import { isExclusive, isOffsiteOnly } from '#model/task-spec.ts';
-import { unlessAborted } from '#model/unless-aborted.ts';
-import type { Instant } from '#ports/data-trees.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { commit } from '#services/commit.ts';
 import { backUp } from './back-up.ts';
@@ -45,30 +43,15 @@ export async function handOver(ctx: BackupContext, owed: OwedSlot, signal: Abort
   if (!isReleased) await commit(ctx, `the hand-over of ${set}`, release());
 }
 
-/** File times come from a clock that lags by up to a tick. */
-const CLOCK_MARGIN_MS = 1_000;
-
-/**
- * For a replica that has just stopped. It still counts as present, so its volume stays mounted during the backup. With its `last`
- * backup, the successor's first backup reads only the files that have changed since.
- */
-export async function handOverVolume(
-  ctx: BackupContext,
-  owed: OwedSlot,
-  last: { readonly backup: TakenBackup; readonly since: Instant } | undefined,
-  signal: AbortSignal,
-): Promise<void> {
+/** For a replica that has just stopped. It still counts as present, so its volume stays mounted during the backup. */
+export async function handOverVolume(ctx: BackupContext, owed: OwedSlot, signal: AbortSignal): Promise<void> {
   const { set, task } = owed;
   await groupWriters(ctx).untilStopped(task.spec.name, signal);
   try {
     const needsBackup = !isOffsiteOnly(task.spec) && !hasStayingCopy(ctx.peer, set, isThere(ctx.peer));
-    const volume = needsBackup || last !== undefined ? dataOf(ctx, set) : undefined;
+    const volume = needsBackup ? dataOf(ctx, set) : undefined;
     const stamp = await volume?.local.stamp(set);
-    if (volume !== undefined && stamp !== undefined && needsBackup) await backUp(volume, stamp, undefined, signal);
-    else if (volume !== undefined && last !== undefined && stamp?.root === last.backup.root && !stamp.unflushed) {
-      const left = { root: stamp.root, generation: stamp.generation, sinceMs: last.since.wall - CLOCK_MARGIN_MS };
-      await unlessAborted(volume.local.write({ ...stamp, left }), signal);
-    }
+    if (volume !== undefined && stamp !== undefined) await backUp(volume, stamp, undefined, signal);
   } catch (error) {
     ctx.log.warn({ set, error: String(error) }, 'the last backup of a replicated volume failed');
   }

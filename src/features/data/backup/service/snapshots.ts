@@ -34,17 +34,17 @@ export interface Writer extends Pausable {
 
 /** Records the snapshot and its proposed `sequence` in the stamp. With no writer, the stamp becomes settled. */
 export async function takeSnapshot(
-  deps: { readonly trees: Pick<DataTrees, 'capture'>; readonly local: LocalData },
+  deps: { readonly trees: Pick<DataTrees, 'capture'>; readonly local: LocalData } & Pick<CaptureRequest, 'baseline'>,
   stamp: LocalStamp,
   writer: Writer | undefined,
   sequence: number,
   signal: AbortSignal,
 ): Promise<{ readonly taken: Capture; readonly stamp: LocalStamp }> {
-  const { set } = stamp;
+  const [{ set }, { baseline }] = [stamp, deps];
   const previous = writer?.rescan ? null : stamp.root;
   const parts = await Promise.all(stamp.parts.map(resolveLayerLink));
   let taken: Capture;
-  if (writer === undefined) taken = await deps.trees.capture({ set, parts, previous }, signal);
+  if (writer === undefined) taken = await deps.trees.capture({ set, parts, previous, baseline }, signal);
   else {
     const { replicaId, runtime, policy } = writer;
     const freeze = {
@@ -55,7 +55,7 @@ export async function takeSnapshot(
     try {
       const { tracking, send, meeting } = writer;
       await meeting?.reach('hooked');
-      const request = { set, parts, previous, freeze, tracking, send, meeting };
+      const request = { set, parts, previous, baseline, freeze, tracking, send, meeting };
       const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
       if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
       taken = await (onMemoryMissing === undefined

@@ -56,13 +56,14 @@ export const scanCacheOf = ({ dataRoot }: BackupContext, set: string): string =>
   dataRoot === undefined ? set : `${set} replicated`;
 
 function withOwnScanCache(trees: DataTrees): DataTrees {
-  const own: Pick<DataTrees, 'capture' | 'restore' | 'update' | 'markUnchanged'> = {
+  const own: Pick<DataTrees, 'capture' | 'restore' | 'update' | 'markUnchanged' | 'resumeTracking'> = {
     capture: (request, signal) => trees.capture({ ...request, set: `${request.set} replicated` }, signal),
     restore: (root, parts, signal, options) =>
       trees.restore(root, parts, signal, options?.set ? { ...options, set: `${options.set} replicated` } : options),
     update: ({ set, ...request }, signal) =>
       trees.update({ ...request, ...(set && { set: `${set} replicated` }) }, signal),
     markUnchanged: (set, ...rest) => trees.markUnchanged(`${set} replicated`, ...rest),
+    resumeTracking: (set, ...rest) => trees.resumeTracking(`${set} replicated`, ...rest),
   };
   return new Proxy(trees, {
     get: (target, name: keyof DataTrees) => (name in own ? own[name as keyof typeof own] : target[name].bind(target)),

@@ -11,6 +11,7 @@ import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import { backUp, backUpSetAside } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
+import { baselineOf, continueFrom, readBaselines, withBaseline } from './baselines.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
 import { partsOf, partsToBackUp, withRemovedVolumes } from './image-parts.ts';
@@ -88,17 +89,18 @@ async function stampVolume(
   const parts = withRemovedVolumes(ctx, before, await partsOf(ctx, runtime, replica, { stamp: before }, signal));
   // The volume descends from every backup that is recorded, whichever of them its stamp knows.
   const parent = newestOf(ctx, set)?.root ?? null;
-  const root = (before?.root && backupOf(state.dataSets.get(set), before.root)?.root) ?? null;
+  const recorded = (before?.root && backupOf(state.dataSets.get(set), before.root)?.root) ?? null;
+  const baseline = baselineOf(ctx, before);
+  const settled = before?.settled ? recorded : null;
+  // The next backup fetches the index of `root`, and needs that of the baseline unless the files equal a backup.
+  const root = settled ?? baseline?.root ?? recorded;
   const stamp: LocalStamp = {
     ...{ set, taskId, generation, epochId, root, parent, settled: false, parts: partsToBackUp(ctx, replica, parts) },
     ...(parent !== null && { recorded: true }),
     ...(isSame && { sequence: before.sequence ?? 0 }),
+    ...(baseline && { baseline }),
   };
-  // File times prove nothing across mounts, but a settled stamp does. Without this, the next backup would read every file.
-  if (before?.settled && root !== null) await ctx.trees.markUnchanged(set, root, stamp.parts, signal);
-  // So do the times of a volume that was left in order, because no crash can have lost one.
-  else if (before?.left?.root === root && sameGeneration(before.left.generation, before.generation))
-    await ctx.trees.markUnchanged(set, root, stamp.parts, signal, before.left.sinceMs);
+  if (before !== undefined && settled !== null) await continueFrom(ctx, before, { ...stamp, root: settled }, signal);
   await ctx.local.write(stamp);
   return [stamp, isSame];
 }
@@ -169,7 +171,11 @@ export function createVolumeData(
         await volume.local.write({ ...earlier, partial: true, settled: true });
       const restored = await restore(volume, { ...start, replica });
       const filled = await volume.local.stamp(set);
-      if (filled?.root) await volume.trees.markUnchanged(set, filled.root, filled.parts, start.signal);
+      if (filled?.root) {
+        await volume.trees.markUnchanged(set, filled.root, filled.parts, start.signal);
+        const baselines = await readBaselines(volume, filled, false, start.signal);
+        await volume.local.write(withBaseline(filled, baselines, filled.root));
+      }
       await moveMembersIn(volume, start.root, set, replica.base?.root, start.signal);
       const isRestart = replica.base !== undefined && sameGeneration(replica.base.generation, replica.generation);
       if (!isRestart || outcome !== undefined) done(outcome ?? restored);

@@ -4,6 +4,7 @@ import type { DataSetId } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { VolumeStatus } from '#model/volume-status.ts';
 import type { Route, TakeConnection } from '#ports/fast-route.ts';
+import type { Period, Range } from '../core/messages.ts';
 import type { CopyPlan, PrimaryState, Proposal } from '../core/primary-state.ts';
 
 // What the agent and its volume server say to each other, as lines of JSON. Both are of one build: the agent replaces any other.
@@ -68,6 +69,12 @@ export interface Verdict {
   readonly damage?: string;
 }
 
+export interface Writes {
+  readonly id: string;
+  readonly period: Period;
+  readonly written: readonly Range[];
+}
+
 export interface MountView {
   readonly set: DataSetId;
   readonly id: string;
@@ -110,6 +117,8 @@ export interface ServerCalls {
   handOver(request: { readonly mountId: string }): Promise<void>;
   /** Resolves when everything written to the file system so far is on every member. */
   flush(request: { readonly set: DataSetId }): Promise<void>;
+  /** As in `MountedVolumes`. */
+  writtenSince(request: { readonly set: DataSetId; readonly since: Period | undefined }): Promise<Writes>;
   /** Compares every copy that is in sync, and resolves when that is done, with the counts of this pass. */
   scrub(request: { readonly set: DataSetId }): Promise<VolumeStatus>;
   /** Compares the part that follows `doneBytes` of the written extents. Rejects if another comparison is in its way. */

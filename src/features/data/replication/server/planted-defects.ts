@@ -5,3 +5,4 @@ const DEFECT = typeof TEST_BUILD !== 'undefined' && TEST_BUILD ? process.env.TAS
 
 export const ACKNOWLEDGES_EARLY = DEFECT === 'early-ack';
 export const SKIPS_CHECKS = DEFECT === 'no-checks';
+export const FORGETS_WRITES = DEFECT === 'forgets-writes';

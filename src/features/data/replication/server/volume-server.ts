@@ -16,6 +16,7 @@ import type { CopyFiles } from './copy-files.ts';
 import { flush } from './file-system.ts';
 import { type MountDependencies, MountedVolume } from './mounted-volume.ts';
 import { describeDiskError, type PrimaryRunner } from './primary-runner.ts';
+import { writtenSince } from './written-ranges.ts';
 
 const SCRUB_POLL_MS = 20;
 /** A hard disk reads this in about a second, during which the application shares it. */
@@ -175,6 +176,7 @@ export class VolumeServer {
         await new Promise<void>((resolve, reject) => volume.close(resolve).then(resolve, reject));
     },
     flush: async ({ set }) => void (await flush(this.#mounted(set).dir)),
+    writtenSince: async ({ set, since }) => writtenSince(this.#mounted(set), since),
     scrub: async ({ set }) => {
       const volume = this.#mounted(set);
       const before = volume.view().status;
