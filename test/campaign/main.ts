@@ -2,6 +2,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { DISK_LAYOUTS, FILE_SYSTEMS } from '#test/fixtures/lab-disks.ts';
+import { backupsMain } from './backups/main.ts';
 import { runCampaign } from './campaign.ts';
 import { commandsMain } from './commands/main.ts';
 import { damageMain } from './damage/main.ts';
@@ -20,6 +21,7 @@ export const CAMPAIGN_USAGE = `usage: npm run campaign -- [options]
 
   replication        instead: faults under replicated volumes; see 'replication --help'
   damage             instead: damage to one copy of a replicated volume; see 'damage --help'
+  backups            instead: the backup after a power cut must equal the volume; see 'backups --help'
   commands           instead: random sequences of a user's commands must lose no write; see 'commands --help'
   year               instead: an owner's commands and faults together, and whether status is right; see 'year --help'
   load               instead: saturated CPUs and a lossy network must disturb nothing; see 'load --help'
@@ -53,6 +55,7 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
   try {
     if (argv[0] === 'replication') return await replicationMain(argv.slice(1), out, err);
     if (argv[0] === 'damage') return await damageMain(argv.slice(1), out, err);
+    if (argv[0] === 'backups') return await backupsMain(argv.slice(1), out, err);
     if (argv[0] === 'commands') return await commandsMain(argv.slice(1), out, err);
     if (argv[0] === 'year') return await yearMain(argv.slice(1), out, err);
     if (argv[0] === 'load') return await loadMain(argv.slice(1), out, err);

@@ -1,5 +1,6 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { beforeAll, describe, expect, it } from 'vitest';
+import type { BackupCutReport } from '#test/campaign/backups/campaign.ts';
 import type { DamageReport } from '#test/campaign/damage/report.ts';
 import type { RestoreReport } from '#test/campaign/damage/restores.ts';
 import type { PowerCutReport } from '#test/campaign/power-cuts/report.ts';
@@ -132,6 +133,28 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
     );
     expect(code, said).toBe(0);
     expect(report.rounds).toHaveLength(9);
+  });
+
+  describe.skipIf(lacks('volumes', 'program:python3'))('the first backup after a power cut', () => {
+    it('equals the volume in 5 rounds', { timeout: 620_000 }, async () => {
+      const { code, report, said } = await campaign<BackupCutReport>(
+        ['backups', '--rounds', '5', '--seed', 'ci'],
+        600_000,
+      );
+      expect(code, said).toBe(0);
+      expect(report.rounds).toHaveLength(5);
+      expect(
+        report.rounds.some(({ hidden }) => hidden > 0),
+        said,
+      ).toBe(true);
+    });
+
+    it('lacks writes in a build that trusts file times', { timeout: 400_000 }, async () => {
+      const args = ['backups', '--defect', 'forgets-writes', '--rounds', '5', '--seed', 'ci'];
+      const { code, report, said } = await campaign<BackupCutReport>(args);
+      expect(code, said).toBe(1);
+      expect(report.differing, said).not.toEqual([]);
+    });
   });
 
   describe.skipIf(lacks('volumes', 'program:cc'))('with one damaged copy', () => {

@@ -3,7 +3,8 @@ import { chmod, chown, lstat, mkdir, readdir, readFile, rename, rm, stat, unlink
 import { dirname, join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import type { LocalStamp } from '#core/backup/start.ts';
+import { Check } from 'typebox/value';
+import type { LocalStamp, StoredBaseline } from '#core/backup/start.ts';
 import { type ChunkId, type DataPart, type DataSetId, LAYER_PARTS } from '#model/backups.ts';
 import { hasErrno, ignoreEnoent } from '#model/errors.ts';
 import { sameGeneration } from '#model/generation.ts';
@@ -22,6 +23,12 @@ import { hasMarker, markerOf, needsMarker, renewMarker } from './volume-markers.
 const STAMP_VERSION = 2;
 
 const Parts = Type.Array(Type.Object({ name: Type.String(), path: Type.String() }));
+const BaselineSchema = Type.Object({
+  root: Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 })),
+  volume: Type.String({ maxLength: 128 }),
+  period: Type.Number(),
+  sinceMs: Type.Number(),
+});
 const Stamp = Type.Object({
   set: Type.Unsafe<DataSetId>(Type.String({ minLength: 1, maxLength: 128 })),
   taskId: TaskIdSchema,
@@ -37,14 +44,7 @@ const Stamp = Type.Object({
   unflushed: Type.Optional(Type.Literal(true)),
   updatingTo: Type.Optional(Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 }))),
   differing: Type.Optional(Type.Array(Type.String())),
-  baseline: Type.Optional(
-    Type.Object({
-      root: Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 })),
-      volume: Type.String({ maxLength: 128 }),
-      period: Type.Number(),
-      sinceMs: Type.Number(),
-    }),
-  ),
+  baseline: Type.Optional(BaselineSchema),
 });
 const Aside = Type.Object({
   stamp: Stamp,
@@ -64,6 +64,8 @@ const withoutPlaces = ({ version: _v, places: _p, markers: _m, markerPlaces: _f,
   stamp;
 const stampCheck = Compile(Type.Intersect([Stamp, Placed]));
 const asideCheck = Compile(Aside);
+
+export const isBaseline = (value: unknown): value is StoredBaseline => Check(BaselineSchema, value);
 
 export async function openLocalData(dataDir: string, log: Log): Promise<LocalData> {
   await mkdir(join(dataDir, 'data', 'aside'), { recursive: true, mode: 0o700 });

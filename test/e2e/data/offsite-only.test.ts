@@ -33,6 +33,8 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
   };
   const inStores = () => [1, 2, 3].reduce((sum, node) => sum + bytesBelow(join(cluster.dataDir(node), 'chunks')), 0);
   const backups = async () => (await lib.cli('backup', 'ls', '-q', 'lib')).split('\n').filter(Boolean);
+  const readBytes = () =>
+    Number(/rchar: (\d+)/.exec(readFileSync(`/proc/${cluster.agentPid(primary)}/io`, 'utf8'))?.[1]);
   const status = async () => (await cluster.cli(lib.via, ['status'])).stdout;
   const refusal = async (...args: string[]): Promise<string> => {
     const { code, stderr } = await cluster.cli(lib.via, args);
@@ -89,8 +91,6 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
   });
 
   it('costs what has changed, in reading too', async () => {
-    const readBytes = () =>
-      Number(/rchar: (\d+)/.exec(readFileSync(`/proc/${cluster.agentPid(primary)}/io`, 'utf8'))?.[1]);
     // Files that were just written when they were read are read once more.
     await run();
     addPhotos('b', 1);
@@ -146,6 +146,19 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
     const snapshot = await run();
     expect(snapshot?.problems).toEqual([]);
     expect(snapshot?.sentBytes).toBeLessThan(57 * MIB);
+    expect(await saved()).toBe(checksums(photos()));
+  });
+
+  it('is not read again after a remount', async () => {
+    await lib.cli('stop', 'lib');
+    await until('it is unmounted', WAIT_MS, () => !lib.isMounted());
+    await lib.cli('start', 'lib');
+    await lib.counts();
+    expect(await lib.inSync()).toMatchObject({ primary });
+    const before = readBytes();
+    expect((await run())?.problems).toEqual([]);
+    // Of 89 MiB. The photos that share an extent with the task's counter are read.
+    expect(readBytes() - before).toBeLessThan(45 * MIB);
     expect(await saved()).toBe(checksums(photos()));
   });
 

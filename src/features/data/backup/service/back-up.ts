@@ -15,7 +15,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
-import { noteSavedHere, readBaselines, withBaseline } from './baselines.ts';
+import { baselineOf, noteSavedHere, readBaselines, withBaseline } from './baselines.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { retryAfterRepair } from './differing-files.ts';
 import { withLoss } from './measure-loss.ts';
@@ -75,7 +75,8 @@ export async function backUp(
         : undefined,
   });
   let takenAt = begunAt;
-  const baselines = ctx.isSetAside ? undefined : await readBaselines(ctx, found, !settled, signal);
+  const stored = baselineOf(ctx, found);
+  const baselines = ctx.isSetAside ? undefined : await readBaselines(ctx, { set, stored }, !settled, signal);
 
   async function take(trees: Pick<DataTrees, 'capture'>, s: AbortSignal): Promise<Omit<StoredSnapshot, 'holders'>> {
     const deps = { trees, local: ctx.local, baseline: baselines?.last };

@@ -38,19 +38,19 @@ export interface Baselines {
  */
 export async function readBaselines(
   ctx: BackupContext,
-  stamp: LocalStamp,
+  { set, stored }: { readonly set: DataSetId; readonly stored: StoredBaseline | undefined },
   canWait: boolean,
   signal: AbortSignal,
 ): Promise<Baselines | undefined> {
   if (ctx.dataRoot === undefined || ctx.volumes === undefined) return undefined;
   const sinceMs = latestSafeTime();
-  const stored = baselineOf(ctx, stamp);
-  const asked = ctx.volumes.writtenSince(stamp.set, stored?.period);
+  const asked = ctx.volumes.writtenSince(set, stored?.period);
   const writes = await unlessAborted(canWait ? asked : asked.catch(() => undefined), signal);
   if (writes === undefined) return undefined;
   const { id: volume, period, written } = writes;
-  const last = stored?.volume === volume ? { root: stored.root, sinceMs: stored.sinceMs, written } : undefined;
-  return { last, next: { volume, period, sinceMs } };
+  const next = { volume, period, sinceMs };
+  if (stored?.volume !== volume) return { last: undefined, next };
+  return { last: { root: stored.root, sinceMs: Math.min(stored.sinceMs, sinceMs), written }, next };
 }
 
 /** The stamp once `root` is a backup. An unchanged backup keeps its baseline, so that an idle volume gets no writes. */

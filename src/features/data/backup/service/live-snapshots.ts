@@ -1,13 +1,16 @@
 import { hash } from 'node:crypto';
 import { mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { isBaseline } from '#adapters/data-dir/local-data.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { type ChunkId, type DataSetId, partsOfDataSet } from '#model/backups.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
+import { parseJson } from '#model/json.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { Capture, CaptureRequest } from '#ports/data-trees.ts';
 import { isChunkName } from '#storage/chunks/layout.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
+import { readBaselines } from './baselines.ts';
 import type { BackupContext } from './context.ts';
 import { groupWriters, type Pausable, pauseTogether } from './group-writers.ts';
 import { watchStreamed } from './measure-loss.ts';
@@ -55,7 +58,7 @@ export function createLiveSnapshots(
   scheduler: Pick<BackupScheduler, 'running'>,
   dataDir: string,
 ): TakeLiveSnapshot {
-  /** Each file is named `SET RECEIVER`, and holds a root. */
+  /** Each file is named `SET RECEIVER`, and holds a root. Beside it, `SET RECEIVER.baseline` has that root's baseline. */
   const dir = join(dataDir, 'exported-roots');
   const locks = createSetLocks();
   let wasUsed = false;
@@ -82,12 +85,16 @@ export function createLiveSnapshots(
       const signal = AbortSignal.any([until, stopped]);
       const at = ctx.clock.wall();
       wasUsed = true;
+      const baselinePath = join(dir, `${name}.baseline`);
+      const saved = parseJson((await readFile(baselinePath, 'utf8').catch(ignoreEnoent)) ?? '');
+      const stored = isBaseline(saved) && saved.root === previous ? saved : undefined;
+      const baselines = await readBaselines(dataOf(ctx, set), { set, stored }, true, signal);
       await runBeforeHook(writer, signal);
       let taken: Capture;
       try {
         const freeze = freezeOf(ctx, set, writer, signal);
         const request = { set: name, parts: stamp.parts, previous, freeze, send, background: true };
-        taken = await dataOf(ctx, set).trees.capture(request, signal);
+        taken = await dataOf(ctx, set).trees.capture({ ...request, baseline: baselines?.last }, signal);
         // A volume that was unmounted meanwhile would have looked empty.
         signal.throwIfAborted();
         dataOf(ctx, set);
@@ -100,6 +107,8 @@ export function createLiveSnapshots(
       await watchStreamed(ctx, set, { root: taken.root, at, files: taken.files, sizeBytes: taken.sizeBytes }, signal);
       await mkdir(dir, { recursive: true });
       await writeFile(join(dir, name), taken.root);
+      if (baselines !== undefined && taken.flushError === undefined)
+        await writeFile(baselinePath, JSON.stringify({ ...baselines.next, root: taken.root }));
       return { ...taken, at };
     });
   };

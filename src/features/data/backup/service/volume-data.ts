@@ -173,7 +173,7 @@ export function createVolumeData(
       const filled = await volume.local.stamp(set);
       if (filled?.root) {
         await volume.trees.markUnchanged(set, filled.root, filled.parts, start.signal);
-        const baselines = await readBaselines(volume, filled, false, start.signal);
+        const baselines = await readBaselines(volume, { set, stored: undefined }, false, start.signal);
         await volume.local.write(withBaseline(filled, baselines, filled.root));
       }
       await moveMembersIn(volume, start.root, set, replica.base?.root, start.signal);
