@@ -10,6 +10,7 @@ import { formatNumber, type Series } from './report.ts';
 // Collects the figures of one library. It reads them from the kernel, and none from the product.
 
 const SAMPLE_MS = 500;
+const TRAFFIC_SAMPLE_MS = 200;
 const KIB_PER_MIB = 1024;
 const TICKS_PER_SECOND = 100;
 
@@ -39,6 +40,9 @@ export class LibraryMeter {
   /** The largest sum of one peer's resident memory: by host, and of any host since the last `time` began. */
   readonly #peakMib = new Map<number, number>();
   #recentPeakMib = 0;
+  /** Bytes of all hosts so far, and the highest counters of each boot, by the id of its first process. */
+  readonly #traffic = { read: 0, sent: 0 };
+  readonly #highest = new Map<number, { readonly read: number; readonly sent: number }>();
 
   constructor(lab: HostLab, subject: string, log: (message: string) => void) {
     this.#lab = lab;
@@ -69,9 +73,37 @@ export class LibraryMeter {
       this.record(`${what}: ${name}`, unit, value - (before[i]?.[2] ?? Number.NaN));
   }
 
+  /** Records what all peers read and sent during `work`, in which hosts may go down and boot. Call `sampleTraffic` before a power cut. */
+  async countAcrossBoots(what: string, work: () => Promise<unknown>): Promise<void> {
+    this.sampleTraffic();
+    const before = { ...this.#traffic };
+    const timer = setInterval(() => this.sampleTraffic(), TRAFFIC_SAMPLE_MS);
+    await work().finally(() => clearInterval(timer));
+    this.sampleTraffic();
+    for (const name of ['read', 'sent'] as const)
+      this.record(`${what}: ${name}`, 'MB', (this.#traffic[name] - before[name]) / MB);
+  }
+
+  /** Adds what each host's counters have grown by. They fall when a peer ends, and begin anew when its host boots. */
+  sampleTraffic(): void {
+    for (const host of this.#hosts()) {
+      const boot = this.#lab.initPid(host);
+      const last = this.#highest.get(boot) ?? { read: 0, sent: 0 };
+      const readBytes = sum(this.#pidsOf(host), (pid) => fieldOf(pid, 'io', 'rchar'));
+      const now = { read: Math.max(last.read, readBytes), sent: this.#lab.counters(host).txBytes };
+      this.#traffic.read += now.read - last.read;
+      this.#traffic.sent += now.sent - last.sent;
+      this.#highest.set(boot, now);
+    }
+  }
+
   /** The data directories also hold the database, the images and the records. */
+  storedBytes(): Promise<number> {
+    return diskBytesOf(PEER_HOSTS.map((host) => peerDataDir(this.#lab, host)));
+  }
+
   async recordStored(libraryBytes: number): Promise<void> {
-    const storedBytes = await diskBytesOf(PEER_HOSTS.map((host) => peerDataDir(this.#lab, host)));
+    const storedBytes = await this.storedBytes();
     this.record('the library on a plain disk', 'MB', libraryBytes / MB);
     this.record('the data directories of all peers', 'MB', storedBytes / MB);
     this.record('the library is stored', 'times', storedBytes / libraryBytes);

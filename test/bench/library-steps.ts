@@ -20,9 +20,9 @@ const PHOTOS_PER_FOLDER = 500;
 const POLL_MS = 250;
 /** The final backups and their copies of a step may follow its command. */
 const SETTLE_MS = 3000;
-const ALLOWED_RATIO = 1.5;
+export const ALLOWED_RATIO = 1.5;
 /** A ratio takes smaller figures as these, because those are noise. */
-const FLOOR = { silenceMs: 1000, sentMb: 10 };
+export const FLOOR = { silenceMs: 1000, sentMb: 10 };
 
 export const photoPath = (index: number): string =>
   `${String(Math.floor(index / PHOTOS_PER_FOLDER)).padStart(5, '0')}/photo-${String(index).padStart(8, '0')}`;

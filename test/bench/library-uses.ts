@@ -8,6 +8,7 @@ import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
 import type { Fleet } from '#test/fixtures/fleet.ts';
 import { LIBRARY, type PhotoApp } from './library-app.ts';
 import type { LibraryMeter } from './library-meter.ts';
+import { measureReboots } from './library-reboots.ts';
 import { LONG_MS, longestGap, type StepSite, untilSettled } from './library-steps.ts';
 
 // The parts of `library` that are measured once for each size.
@@ -23,6 +24,8 @@ export interface Library extends StepSite {
   readonly app: PhotoApp;
   readonly meter: LibraryMeter;
   readonly scale: number;
+  /** On a plain disk. */
+  readonly libraryBytes: number;
 }
 
 async function newestBackup(fleet: Fleet): Promise<BackupView | undefined> {
@@ -148,6 +151,7 @@ export const USES: Readonly<Record<string, (library: Library) => Promise<void>>>
   idle: measureIdle,
   browse: measureBrowsing,
   offsite: measureOffsite,
+  reboots: measureReboots,
   move: measureMove,
   failover: measureFailover,
 };

@@ -7,6 +7,7 @@ import { Registry } from '#test/fixtures/registry.ts';
 import { shopVersions } from '#test/fixtures/shop-versions.ts';
 import { composeFile, type Images, PhotoApp } from './library-app.ts';
 import { diskBytesOf, LibraryMeter } from './library-meter.ts';
+import { compareReboots, REBOOTS_SETTING } from './library-reboots.ts';
 import {
   compareSizes,
   LONG_MS,
@@ -68,12 +69,14 @@ export async function benchLibrary(context: BenchContext): Promise<BenchReport> 
         `${sizeName(large)} of photos and ${smallFiles} small files; the original is removed right after the adoption`,
         `the reference is ${RESTART} in the same cluster, at the larger size`,
         "read, written, CPU and memory are of task-org's processes; read includes the page cache, pipes and sockets",
+        ...(parts.includes('reboots') ? REBOOTS_SETTING : []),
         ...(skipped.length > 0 ? [`skipped, and so not measured: ${skipped.join(', ')}`] : []),
       ],
       series: [...sizes.flatMap(({ series }) => series), ...stepSeries(sizes)],
       comparisons: [
         limitTotal('peak memory of a peer, MiB', large.peakMib, ALLOWED_MIB),
         ...(small === undefined ? [] : compareSizes(small, large).comparisons),
+        ...(parts.includes('reboots') ? compareReboots(small, large) : []),
         ...(steps.has(RESTORE)
           ? [limit(`${RESTORE}: longest silence`, silenceSeries(large, RESTORE).samples, LIVE_SILENCE_MS)]
           : []),
@@ -124,7 +127,7 @@ async function measureSize(
     const site: StepSite = { lab, fleet, volumes: 2, answers, log };
     await untilSettled(site);
     await meter.recordStored(libraryBytes);
-    const library: Library = { ...site, app, meter, scale };
+    const library: Library = { ...site, app, meter, scale, libraryBytes };
     const costs: StepCost[] = [];
     for (const [part, use] of Object.entries(USES)) {
       // The failover leaves two hosts, so it comes last.
