@@ -3,8 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { until } from '#chaos/scenario/until.ts';
-import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
+import { TestCluster } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { Counter } from '#test/fixtures/replicated-counter.ts';
 
@@ -67,7 +66,7 @@ describe.skipIf(lacks('volumes'))('a large replicated volume', () => {
     await expectInBackup();
   });
 
-  test('is backed up after a failover, and has two other holders again once the machine is back', async () => {
+  test('is backed up after a failover, and has its copies again once the machine is back, which gets no backup', async () => {
     const { primary, replica } = await db.inSync();
     db.via = replica;
     await cluster.kill(primary);
@@ -81,10 +80,12 @@ describe.skipIf(lacks('volumes'))('a large replicated volume', () => {
     await db.cli('backup', 'now', 'db');
     await expectInBackup();
     await cluster.restart(primary);
-    await until('the former machine holds it', 4 * WAIT_MS, async () => (await holders()).includes(`node${primary}`));
+    await db.untilState('in-sync', (inSync) => inSync.length === 2 && inSync.includes(`node${primary}`));
     add(replica, 'after-the-return');
     await db.cli('backup', 'now', 'db');
-    expect(await holders()).toEqual(namesBesides(replica));
+    expect(await holders()).toEqual(namesBesides(primary));
+    expect((await cluster.task(replica, 'db'))?.data).toMatchObject({ copies: 2, copiesWanted: 2 });
+    expect(backupMibOn(primary)).toBeLessThan(PHOTOS / 10);
     await expectInBackup();
   });
 });

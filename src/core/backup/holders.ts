@@ -22,6 +22,15 @@ export const LEASES_VERSION = 13;
 /** Below this size, a further whole backup or a question about every chunk costs too little to matter. */
 export const isLargeData = (sizeBytes: number): boolean => sizeBytes >= 128 * 1024 * 1024;
 
+const GIB = 1024 ** 3;
+/** A reboot should be over by then. It also limits the time that data has one copy less than it could have. */
+export const LONGEST_WAIT_MS = 15 * 60_000;
+const WAIT_PER_GIB_MS = 3 * 60_000;
+
+/** How long a replicated volume waits for an absent machine before another gets all of its data. Less than a GiB is copied in seconds. */
+export const replacementWaitMs = (sizeBytes: number): number =>
+  Math.min(LONGEST_WAIT_MS, WAIT_PER_GIB_MS * Math.floor(sizeBytes / GIB));
+
 /** Extra weight of a current holder. A rival needs a quarter more free space than usual to replace it. */
 const HOLDER_BONUS = 1.25;
 

@@ -54,7 +54,8 @@ export const TaskDataView = Type.Object({
     ),
   ),
   copies: Type.Number({
-    description: 'machines in reach that hold the newest backup, besides the one that runs the task',
+    description:
+      'machines in reach that hold the newest backup, besides the one that runs the task, unless the other live copy of its large volume has none',
   }),
   copiesWanted: Type.Number(),
   history: Type.Optional(
@@ -134,7 +135,7 @@ export const BackupView = Type.Object({
   spanMs: Type.Optional(Type.Number({ description: 'writes made up to this long after `at` may be in it too' })),
   source: Type.String({ description: 'machine that ran the task' }),
   holders: Type.Array(Type.String()),
-  copies: Type.Number({ description: 'holders in reach, without the machine that runs the task now' }),
+  copies: Type.Number({ description: 'holders in reach, counted like the copies of its task' }),
   copiesWanted: Type.Number(),
   underReplicated: Type.Boolean(),
   files: Type.Number(),

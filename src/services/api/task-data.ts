@@ -5,7 +5,6 @@ import {
   lastStartUp,
   leaseWaitMs,
   recoveryMs,
-  runsOn,
 } from '#core/backup/recovery-estimate.ts';
 import { copiesOf } from '#core/backup/whole-backups.ts';
 import type { WhatIfView } from '#core/master/what-if.ts';
@@ -113,7 +112,7 @@ export function viewSlotData(
       { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) },
       newest,
       task === undefined || (known && task.spec.group) ? undefined : (task.spec.backup ?? { copies: 0 }),
-      known ? runsOn(peer.state(), known) : null,
+      known,
     ),
     ...historyOf(task),
     verifiedAt: known?.verified?.at ?? null,

@@ -1,6 +1,5 @@
 import { activeVolume, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { needOfTasks } from '#model/needs.ts';
-import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { copiesOf } from '#core/backup/whole-backups.ts';
 import { pinnedData, type WhatIf } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
@@ -117,11 +116,10 @@ export function findBackup({ id, set, task }: SlotData, text: string | undefined
 export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): BackupView[] {
   if (set === undefined) return [];
   const { taskName } = partsOfDataSet(id);
-  const runner = runsOn(peer.state(), set);
   const cluster = { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) };
   const all = [...set.backups.toReversed(), ...set.branches.toReversed()];
   const view = (b: BackupRecord | BranchRecord): BackupView => {
-    const { copies, copiesWanted } = copiesOf(cluster, b, task?.spec.backup, runner);
+    const { copies, copiesWanted } = copiesOf(cluster, b, task?.spec.backup, set);
     return {
       id: b.root,
       set: id,

@@ -31,7 +31,8 @@ export function createReplication(
   }
 
   const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-  const currentCandidates = () => storeCandidates(peer.state(), peer.facts(), isAlive);
+  const currentCandidates = (only: readonly NodeId[] | undefined) =>
+    storeCandidates(peer.state(), peer.facts(), (id) => isAlive(id) && (only?.includes(id) ?? true));
 
   /** While one holder was slow, the pins of the others may have run out. Repeats `renew` until all have confirmed recently. */
   async function renewPins(begun: MonoMs, renew: () => Promise<unknown>): Promise<void> {
@@ -42,7 +43,7 @@ export function createReplication(
   }
 
   const keepCopies: Replication['keepCopies'] = async (content, { key, copies, attempts, ...placement }, signal) => {
-    const candidates = currentCandidates();
+    const candidates = currentCandidates(placement.only);
     const previous = new Set(placement.previous);
     const holders = new Set<NodeId>();
     const tried = new Set<NodeId>([peer.self]);
@@ -95,12 +96,13 @@ export function createReplication(
   };
 
   const addHolders: Replication['addHolders'] = async (snapshot, shortage, signal) => {
-    const { key, missing, except, lastResort, onFailure } = shortage;
+    const { key, missing, except, lastResort, onFailure, only, preferred = [] } = shortage;
     const { root, holders, sizeBytes } = snapshot;
     const isLarge = large.isLarge(sizeBytes);
     const exclude = new Set(except ? [...holders, except] : holders);
     const count = onFailure || isLarge ? Number.POSITIVE_INFINITY : missing;
-    const targets = holdersFor(key, currentCandidates(), count, exclude);
+    const ranked = holdersFor(key, currentCandidates(only), count, exclude);
+    const targets = [...new Set([...preferred.filter((id) => ranked.includes(id)), ...ranked])];
     const push = (to: NodeId) =>
       isLarge
         ? large.keepHere(root, 0, () => large.push({ key, root, sizeBytes, isRepair: true }, to, signal))

@@ -95,6 +95,8 @@ export interface Placement {
   readonly copies: number;
   /** The holders of the previous version. They are preferred, because they need only the difference. */
   readonly previous?: readonly NodeId[] | undefined;
+  /** With it, no other machine is asked. */
+  readonly only?: readonly NodeId[] | undefined;
   /** The machine that would restore it. It becomes a holder, beside the previous ones until it has all the data. */
   readonly successor?: NodeId | undefined;
   /** For a data set's snapshot. If it is large, a holder needs room for it, and is asked only about what its last backup lacks. */
@@ -106,8 +108,10 @@ export interface Placement {
   readonly attempts?: { readonly max: number; readonly timeoutMs: number };
 }
 
-export interface Shortage extends Pick<Placement, 'key'> {
+export interface Shortage extends Pick<Placement, 'key' | 'only'> {
   readonly missing: number;
+  /** Machines that have most of the data. They are asked first, in this order. */
+  readonly preferred?: readonly NodeId[];
   /** A machine whose copy would not count. */
   readonly except?: NodeId | null;
   /** A machine that gets it if no other does. */

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, expect, it, vi } from 'vitest';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
@@ -48,7 +48,7 @@ async function setUp(options: Record<string, Partial<ChunkFilesOptions>> = {}, n
   [laterMs, machines] = [0, new Map()];
   cluster.records.commit({ type: 'setting.set', key: 'cluster.version', value: String(RECORDS_VERSION) });
   cluster.records.assign(cluster.slot, nodeId('a'));
-  vi.spyOn(replicatedVolumes, 'get').mockReturnValue({ active: true } as never);
+  vi.spyOn(replicatedVolumes, 'get').mockReturnValue({ active: true, inSync: [], stale: [] } as never);
   for (const name of names) await start(name, options[name]);
   mkdirSync(cluster.volume('a'), { recursive: true });
   for (let n = 0; n < PHOTOS; n++) writeFileSync(photo(n), randomBytes(PHOTO_BYTES));
@@ -226,6 +226,93 @@ it('gives up its own backups only after two other machines are seen to have ever
   await collectLater(['a', 'b', 'c']);
   expect(storedOn('a')).toBeLessThan(LIBRARY_BYTES / 100);
   for (const name of ['b', 'c']) await expectWholeOn(name);
+});
+
+const haveLiveCopies = (inSync: string, stale = '') =>
+  vi.spyOn(replicatedVolumes, 'get').mockReturnValue({ active: true, inSync: [...inSync], stale: [...stale] } as never);
+const hasStore = (name: string): boolean => existsSync(join(machineOf(name).dir, 'chunks'));
+const allHolders = () =>
+  cluster.records.latest.dataSets.get(SET)?.backups.map(({ holders }) => holders.toSorted().join(''));
+
+async function changeAndBackUp(): Promise<void> {
+  writeFileSync(photo(99), randomBytes(1000));
+  await backUpVolume();
+}
+
+it('sends no backup to a machine that returns with the other live copy, unless that copy stays out of sync', async () => {
+  await setUp();
+  cluster.machines.down.add(nodeId('b'));
+  await backUpVolume();
+  cluster.machines.down.clear();
+  for (const [inSync, stale, ms] of [
+    ['a', 'b', 0],
+    ['ab', '', HOUR_MS],
+    ['ac', 'b', HOUR_MS],
+  ] as const) {
+    haveLiveCopies(inSync, stale);
+    laterMs += ms;
+    await changeAndBackUp();
+    await repairBackups(ctxOf('a'), never);
+    expect([cluster.newest?.holders, hasStore('b')]).toEqual([['a', 'c'], false]);
+  }
+  laterMs += HOUR_MS;
+  await repairBackups(ctxOf('a'), never);
+  await expectWholeOn('b');
+});
+
+/** On four machines, with a size that is worth waiting for. One holder is then away, and misses a backup. */
+async function loseHolder(): Promise<Record<'stays' | 'away' | 'spare', string>> {
+  await setUp({}, ['a', 'b', 'c', 'd']);
+  truncateSync(join(cluster.volume('a'), 'sparse'), 2 ** 30);
+  const [stays = '', away = ''] = (await backUpVolume()).holders;
+  cluster.machines.down.add(nodeId(away));
+  await changeAndBackUp();
+  await repairBackups(ctxOf(stays), never);
+  const spare = [...'bcd'].find((name) => name !== stays && name !== away) as string;
+  expect(hasStore(spare)).toBe(false);
+  return { stays, away, spare };
+}
+
+it('gives up the transfer to a new holder when the former one returns, and sends that one the changes', async () => {
+  const { stays, away, spare } = await loseHolder();
+  laterMs += HOUR_MS;
+  const at = vi.fn(clock.at);
+  const ctx = { ...ctxOf(stays), clock: { ...clock, at } };
+  vi.spyOn(machineOf(stays).exchange, 'push').mockImplementationOnce(async (_root, to, signal) => {
+    expect(to).toBe(spare);
+    cluster.machines.down.clear();
+    at.mock.lastCall?.[1](0);
+    signal.throwIfAborted();
+    return 0;
+  });
+  const lease = vi.spyOn(machineOf(stays).exchange, 'lease');
+  await repairBackups(ctx, never);
+  expect(lease).toHaveBeenLastCalledWith(spare, expect.objectContaining({ forMs: 0 }), expect.anything());
+  await repairBackups(ctx, never);
+  expect(allHolders()).toEqual(Array(2).fill([stays, away].toSorted().join('')));
+  await expectWholeOn(away);
+});
+
+it('releases the old backups of a holder that has been replaced, once its replacement has them', async () => {
+  const { stays, away, spare } = await loseHolder();
+  laterMs += HOUR_MS;
+  const interrupted = new AbortController();
+  const propose: BackupContext['propose'] = (command) =>
+    ctxOf(stays)
+      .propose(command)
+      .finally(() => interrupted.abort());
+  await expect(repairBackups({ ...ctxOf(stays), propose }, interrupted.signal)).rejects.toThrow();
+  cluster.machines.down.clear();
+  const [before, after] = [away, spare].map((name) => [stays, name].toSorted().join(''));
+  expect(allHolders()).toEqual([before, after]);
+  const release = createSurplusRelease(ctxOf('a'), never);
+  await release();
+  laterMs += HOUR_MS;
+  await release();
+  expect(allHolders()).toEqual([after, after]);
+  await collectLater([away, spare]);
+  expect(storedOn(away)).toBeLessThan(LIBRARY_BYTES / 100);
+  await expectWholeOn(spare);
 });
 
 it('keeps the history on one machine if the owner chooses that', async () => {

@@ -47,6 +47,20 @@ test.each([
   },
 );
 
+test('a large volume gets a copy on a spare machine only once the absence has lasted', () => {
+  const view = { ...viewOf(8 * GIB), isAlive: (id: string) => id !== 'c' };
+  view.state.peers.set('c', { availability: 'active', labels: {} });
+  let now = 0;
+  const clock = { mono: () => now } as never;
+  const planner = new Planner({ clusterView: () => view } as never, clock, new Recoveries(clock, () => []));
+  const mounts = [{ set, status: { copies: [], usedBytes: GIB } }] as never;
+  const targets = [0, 179_000, 180_000].map((ms) => {
+    now = ms;
+    return planner.settingsFor(set, { ...volume, stale: ['c'] } as never, mounts).plan.targets;
+  });
+  expect(targets).toEqual([[], [], ['b']]);
+});
+
 test.each([
   [8, ['b']],
   [2, []],

@@ -28,6 +28,11 @@ describe("a slot's replication", () => {
       'degraded 1/2',
       'no spare machine can hold a copy',
     ],
+    [
+      { dead: [N2], status: { usedBytes: 2 ** 31 } },
+      'degraded 1/2',
+      'n2 is not alive; a spare machine gets a new copy once n2 has been away for 6m, or after task-org node drain n2',
+    ],
     [{ dead: [N1, N2] }, 'degraded 0/2', 'n1 is not alive; n2 is not alive; no in-sync copy is available'],
   ])('%j is %s', (options, summary, reason) => {
     const view = shown(options);

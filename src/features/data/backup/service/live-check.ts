@@ -1,5 +1,6 @@
 import { realpath } from 'node:fs/promises';
 import { withStallTimeout } from '#adapters/worker/stall-timeout.ts';
+import { isLargeData } from '#core/backup/holders.ts';
 import { type Check, DAY_MS } from '#core/backup/reading-budget.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
 import type { CheckPart } from '#model/background-checks.ts';
@@ -23,7 +24,7 @@ import { backUp } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import { partOfBackup, unlessPostponed } from './background-gate.ts';
 import { type BackupContext, newestOf } from './context.ts';
-import { dataOf } from './volume-context.ts';
+import { dataOf, isInVolume } from './volume-context.ts';
 import { instantNow } from './instant.ts';
 import { isInUse } from './orphaned-data.ts';
 import { isHeldFor } from '#model/released/causes.ts';
@@ -33,6 +34,8 @@ import { isHeldFor } from '#model/released/causes.ts';
 const ROUND_MS = 60_000;
 /** A check is retried if it failed, could not run, or found every file changed. */
 const SCHEDULE = { firstMs: 0, everyMs: DAY_MS, retryMs: 10 * 60_000 };
+/** A start of a large replicated volume does not read it at once, so that a reboot or a move costs what has changed. */
+const LARGE_FIRST_MS = 10 * 60_000;
 const BACKGROUND_BYTES_PER_SECOND = 32 * 1024 * 1024;
 
 type Scheduler = Pick<BackupScheduler, 'statuses' | 'lastCapture' | 'rescan'>;
@@ -182,7 +185,14 @@ export function startLiveChecks(ctx: BackupContext, scheduler: Scheduler): { sto
   async function compareIfDue(set: DataSetId): Promise<void> {
     const { backup, stopped } = scheduler.lastCapture(set) ?? {};
     if (backup === undefined) return;
-    const check: Check = { kind: 'backup', set, ...SCHEDULE, occasion: stopped };
+    const isLarge = isInVolume(ctx, set) && isLargeData(backup.sizeBytes);
+    const check: Check = {
+      kind: 'backup',
+      set,
+      ...SCHEDULE,
+      ...(isLarge && { firstMs: LARGE_FIRST_MS }),
+      occasion: stopped,
+    };
     const compare = async (doneBytes: number) => {
       const part = partOfBackup(backup, doneBytes);
       // A part that passes says nothing about a failure in another.

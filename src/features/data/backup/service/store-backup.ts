@@ -1,5 +1,6 @@
 import { holdersFor, storeCandidates } from '#core/backup/holders.ts';
-import { keepsOwnBackup, knownHolders } from '#core/backup/whole-backups.ts';
+import { exemptMachine, keepsOwnBackup, knownHolders, othersNeeded, wholeHolders } from '#core/backup/whole-backups.ts';
+import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import type { ChunkId, DataSetId } from '#model/backups.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
@@ -75,6 +76,22 @@ function inSteps(
   };
 }
 
+/**
+ * The machines that a new backup of a large replicated volume is limited to, since a further holder is left to the repair. Undefined if
+ * no other machine would then have the data, or if this is other data.
+ */
+function presentHolders({ peer, dataRoot }: BackupContext, set: DataSetId): NodeId[] | undefined {
+  const state = peer.state();
+  const record = state.dataSets.get(set);
+  if (dataRoot === undefined || record === undefined) return undefined;
+  const whole = wholeHolders(state, set);
+  const others = storeCandidates(state, peer.facts(), isThere(peer))
+    .map(({ id }) => id)
+    .filter((id) => id !== peer.self && whole.includes(id));
+  const hasLiveCopy = exemptMachine(state, record, isThere(peer)) !== runsOn(state, record);
+  return others.length > 0 || hasLiveCopy ? others : undefined;
+}
+
 async function throughLocalStore(
   ctx: BackupContext,
   backup: BackupToStore,
@@ -94,7 +111,8 @@ async function throughLocalStore(
     sent.set(to, doneBytes);
     if (before === undefined) ctx.progress?.set(set, { doneBytes, totalBytes: sizeBytes, isSending: true });
   };
-  const placement = { ...backup.placement(), sizeBytes, onBytes, ...(backup.isOnOneMachine && { copies: 0 }) };
+  const only = presentHolders(ctx, set);
+  const placement = { ...backup.placement(), sizeBytes, onBytes, only, ...(backup.isOnOneMachine && { copies: 0 }) };
   const holders = await ctx.blobs.keepCopies(root, placement, signal).catch((error: unknown) => {
     // The records then say that no other machine holds it, and `status` warns.
     if (hasCode(error, 'too_large')) return [ctx.peer.self];
@@ -177,7 +195,8 @@ async function receiversOf(
   const wanted = isOnOneMachine ? 1 : copies;
   const state = peer.state();
   const known = [...new Set([...knownHolders(state, set), ...blobs.checkpointHolders(set)])];
-  if (keepsOwnBackup({ self: peer.self, known, newest: newest?.holders, copies, isOnOneMachine })) return undefined;
+  const holding = { self: peer.self, known, newest: newest?.holders, isOnOneMachine };
+  if (keepsOwnBackup({ ...holding, copies: othersNeeded(state, copies) })) return undefined;
 
   const candidates = storeCandidates(state, peer.facts(), isThere(peer));
   const usable = known.filter((id) => id !== peer.self && candidates.some((one) => one.id === id));

@@ -1,4 +1,5 @@
 import { runsOn } from '#core/backup/recovery-estimate.ts';
+import { exemptMachine, othersNeeded } from '#core/backup/whole-backups.ts';
 import { type DataSetId, type DataSetRecord, newestBackup } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -7,10 +8,11 @@ import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 import { isInVolume } from './volume-context.ts';
 
-// The machine that runs a replicated task ends its own holding of large backups, and with `history: one-machine` that of all but one.
+// The machine that runs a replicated task ends the holdings of large backups beyond `copies`, its own first, and with
+// `history: one-machine` those of all but one machine.
 
-/** A task that moves on or back within this time finds the backups still there, and nothing is copied again. */
-const KEEP_OWN_MS = 3_600_000;
+/** A holder that is needed again within this time still has the backups. */
+const KEEP_MS = 600_000;
 
 /** The machines that stay holders, and whether the others go without delay. Undefined if all stay. */
 function remaining(
@@ -24,9 +26,11 @@ function remaining(
   const others = alive.filter((id) => id !== peer.self);
   if (policy.history === 'one-machine')
     return { stay: (others.length > 0 ? others : alive).slice(0, 1), isAsked: true };
-  const isEnough =
-    policy.copies >= 2 && others.length >= Math.min(policy.copies, Math.max(2, peer.state().peers.size - 1));
-  return isEnough && blobs.large.isLarge(newest.sizeBytes) ? { stay: others, isAsked: false } : undefined;
+  if (policy.copies < 2 || !blobs.large.isLarge(newest.sizeBytes)) return undefined;
+  const needed = othersNeeded(peer.state(), policy.copies);
+  const exempt = exemptMachine(peer.state(), set, isThere(peer));
+  const stay = others.length >= needed ? others : alive.filter((id) => id !== exempt);
+  return stay.length >= needed ? { stay: stay.slice(0, policy.copies), isAsked: false } : undefined;
 }
 
 interface Surplus {
@@ -40,7 +44,7 @@ function* surplusHere(ctx: BackupContext): Generator<Surplus> {
   const { peer } = ctx;
   for (const set of peer.state().dataSets.values()) {
     const { stay = [], isAsked = false } = (runsOn(peer.state(), set) === peer.self && remaining(ctx, set)) || {};
-    const isSurplus = (id: NodeId): boolean => (isAsked ? !stay.includes(id) : id === peer.self);
+    const isSurplus = (id: NodeId): boolean => !stay.includes(id);
     if (stay.length > 0 && [...set.backups, ...set.branches].some(({ holders }) => holders.some(isSurplus)))
       yield { set, stay, isAsked, isSurplus };
   }
@@ -101,7 +105,7 @@ export function createSurplusRelease(ctx: BackupContext, signal: AbortSignal): (
     for (const surplus of surplusHere(ctx)) {
       const since = before.get(surplus.set.id) ?? clock.mono();
       surplusSince.set(surplus.set.id, since);
-      if (surplus.isAsked || clock.mono() - since >= KEEP_OWN_MS) await tryRelease(ctx, surplus, signal);
+      if (surplus.isAsked || clock.mono() - since >= KEEP_MS) await tryRelease(ctx, surplus, signal);
     }
   };
 }

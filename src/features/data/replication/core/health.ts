@@ -4,11 +4,13 @@ import type { NodeId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { taskAt } from '#model/task-update.ts';
 import type { CopyStatus, VolumeStatus } from '#model/volume-status.ts';
+import { replacementWaitMs } from '#core/backup/holders.ts';
 import { dataSetLocation } from '#core/state/data-location.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { awaitedMachines } from './absence.ts';
 
 // The one place that decides how a slot's replication is reported. The records say which copies are in sync; the primary's
 // status only adds progress and reasons.
@@ -82,7 +84,16 @@ export function replicationHealth(
   if (damage !== undefined)
     return { ...active, state: 'degraded', reason: damage, ...(!nodes && { hasLostData: true }) };
   if (catchingUp.length > 0) return { ...active, state: 'catching-up' };
-  return { ...active, state: 'degraded', reason: whyDegraded(sources, volume, connecting, isMounted) };
+  const wait = describeWait(sources, awaitedMachines(sources, volume, policy), status?.usedBytes ?? 0);
+  return { ...active, state: 'degraded', reason: whyDegraded(sources, volume, connecting, isMounted, wait) };
+}
+
+/** Empty if a spare machine would get a copy at once. */
+function describeWait({ state, isAlive }: ReplicationSources, awaited: readonly NodeId[], usedBytes: number): string {
+  const [away, waitMs] = [awaited.find((node) => !isAlive(node)), replacementWaitMs(usedBytes)];
+  if (away === undefined || waitMs === 0) return '';
+  const name = peerName(state, away);
+  return `a spare machine gets a new copy once ${name} has been away for ${formatDuration(waitMs)}, or after task-org node drain ${name}`;
 }
 
 /** 100 is left to copies that the records list as in sync. */
@@ -103,6 +114,7 @@ function whyDegraded(
   volume: VolumeRecord,
   connecting: ReplicationHealth['connecting'],
   isMounted: boolean,
+  wait: string,
 ): string {
   const name = (node: NodeId): string => peerName(state, node);
   const lost = volume.inSync.filter((node) => !isAlive(node)).map((node) => `${name(node)} is not alive`);
@@ -117,6 +129,7 @@ function whyDegraded(
       availability === 'active' && isAlive(nodeId) && canReplicate(nodeId) && !volume.inSync.includes(nodeId),
   );
   const faults = spares.flatMap(({ nodeId }) => (diskFault(nodeId) ? [`${name(nodeId)}: ${diskFault(nodeId)}`] : []));
-  const next = spares.length > faults.length ? 'no resync has been reported yet' : 'no spare machine can hold a copy';
+  const next =
+    spares.length > faults.length ? wait || 'no resync has been reported yet' : 'no spare machine can hold a copy';
   return [...lost, ...faults.slice(0, 3), next].join('; ');
 }

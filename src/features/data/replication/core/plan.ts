@@ -30,6 +30,10 @@ export interface PlanInput {
   readonly usedBytes: number;
   /** What the resyncs that have begun have left to compare. */
   readonly leftBytes?: ReadonlyMap<NodeId, number>;
+  /** While there are any, no other machine begins a copy. */
+  readonly awaited?: readonly NodeId[];
+  /** The holders of its large backups, if the primary is one. A copy on any other machine saves a further whole backup. */
+  readonly backupHolders?: readonly NodeId[];
   /** No copy that has been asked could repair some block. */
   readonly hasLostBlocks: boolean;
   /** Whether the task would have room there beside the others of its machine. Absent: everywhere. */
@@ -69,7 +73,7 @@ const crowdOn = (node: NodeId, { volume, siblings = [] }: PlanInput): number =>
     .reduce((sum, { isAwaited }) => sum + (isAwaited ? 2 : 1), 0);
 
 export function planCopies(input: PlanInput): CopyPlan {
-  const { view, volume, policy, moveTo, current } = input;
+  const { view, volume, policy, moveTo, current, awaited = [], backupHolders = [] } = input;
   const isMember = (node: NodeId): boolean => volume.inSync.includes(node);
   const isLost = (node: NodeId): boolean => view.condition(node).kind === 'lost';
   const zoneOf = (node: NodeId) => view.state.peers.get(node)?.labels.zone ?? view.facts.get(node)?.labels.zone;
@@ -77,6 +81,8 @@ export function planCopies(input: PlanInput): CopyPlan {
     if (node === volume.primary || isLost(node)) return false;
     // An in-sync copy stays until it fails a write: it still protects the data.
     if (!isMember(node) && isAffected(view.facts.get(node), 'storage')) return false;
+    const mayBegin = awaited.length === 0 || awaited.includes(node);
+    if (!isMember(node) && !mayBegin && !input.leftBytes?.has(node)) return false;
     const isKnown = isMember(node) || current.includes(node);
     if (!isKnown && !(view.isAlive(node) && view.facts.get(node)?.resources.canReplicate)) return false;
     return isMember(node) || (input.mayAdd && view.state.peers.get(node)?.availability === 'active');
@@ -93,6 +99,7 @@ export function planCopies(input: PlanInput): CopyPlan {
   const isMovable = input.usedBytes > 0 && input.usedBytes <= MOVABLE_BYTES;
   const mayAttract = (node: NodeId): boolean =>
     isMember(node) || (hasSpace(node) && (zoneOf(node) === undefined || !zones.has(zoneOf(node))));
+  const savesBackup = (node: NodeId): boolean => backupHolders.length > 0 && !backupHolders.includes(node);
   // Most important first.
   const rankOf = (node: NodeId): number[] =>
     [
@@ -103,11 +110,13 @@ export function planCopies(input: PlanInput): CopyPlan {
       (input.hasRoom?.(node) ?? true) && (isMember(node) || hasSpace(node)),
       !isMovable || !input.siblings?.length || mayAttract(node),
       isMovable ? -crowdOn(node, input) : 0,
+      savesBackup(node) && (isMember(node) || volume.stale.includes(node)),
       isMember(node),
       -leftOn(node),
       current.includes(node),
       hasSpace(node),
       !zones.has(zoneOf(node)),
+      savesBackup(node),
       -crowdOn(node, input),
       rendezvousScore(hashText(node), hashText(volume.id)),
     ].map(Number);

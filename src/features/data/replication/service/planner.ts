@@ -1,3 +1,4 @@
+import { holdersWithOwn } from '#core/backup/whole-backups.ts';
 import { sharedCopyMachines } from '#core/state/followers.ts';
 import type { ClusterView } from '#core/master/cluster-view.ts';
 import { planSuccessors } from '#core/master/successors.ts';
@@ -7,11 +8,12 @@ import { ownerOf } from '#core/state/apply-data.ts';
 import { activeVolume, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
-import type { DataSetId } from '#model/backups.ts';
+import { type DataSetId, newestBackup } from '#model/backups.ts';
 import { isSmallMachine } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
 import { DEFAULT_REPLICATION, type ReplicationPolicy } from '#model/task-replication.ts';
 import type { Clock } from '#ports/clock.ts';
+import { type Absence, awaitedMachines, isWorthWaiting, trackAbsence } from '../core/absence.ts';
 import { planCopies, siblingsOf } from '../core/plan.ts';
 import type { MountSettings, MountView } from '../server/control.ts';
 import type { Recoveries } from './recoveries.ts';
@@ -38,6 +40,7 @@ interface Memory {
   /** When the task could last have run on each machine. */
   readonly fittedAt: Map<NodeId, number>;
   unfinished?: UnfinishedCopies;
+  absence?: Absence | undefined;
   noRoomSince?: number | undefined;
   /** When a copy was last free to leave each machine for lack of room. */
   readonly leftAt: Map<NodeId, number>;
@@ -94,6 +97,15 @@ export class Planner {
       hasRoom(node) && now > (memory.leftAt.get(node) ?? Number.NEGATIVE_INFINITY) + NO_RETURN_MS;
   }
 
+  #awaitedBy(set: DataSetId, volume: VolumeRecord, memory: Memory, view: ClusterView, usedBytes: number): NodeId[] {
+    const now = this.#clock.mono();
+    const awaited = awaitedMachines(view, volume, memory.policy);
+    memory.absence = trackAbsence(memory.absence, view, awaited, now);
+    // A volume reports its size only once it is mounted.
+    const sizeBytes = usedBytes || (newestBackup(view.state.dataSets.get(set))?.sizeBytes ?? 0);
+    return memory.absence !== undefined && isWorthWaiting(memory.absence, sizeBytes, now) ? awaited : [];
+  }
+
   /** `fallback` applies while the task has no policy. */
   settingsFor(
     set: DataSetId,
@@ -129,6 +141,7 @@ export class Planner {
       if (!view.isAlive(node) || now > (memory.avoidedUntil.get(node) ?? now)) memory.avoidedUntil.delete(node);
     }
     const held = owner?.slot.state;
+    const move = held && 'move' in held ? held.move : undefined;
     const resyncing = mounts.filter(
       (mount) =>
         mount.status.copies.some(({ state }) => state === 'resyncing') ||
@@ -142,7 +155,7 @@ export class Planner {
       view,
       volume,
       policy: memory.policy,
-      moveTo: (held && 'move' in held && held.move?.to) || undefined,
+      moveTo: move?.to ?? undefined,
       shared: owner ? sharedCopyMachines(view.state, owner.task) : [],
       siblings: siblingsOf(view.state, set),
       current: memory.targets,
@@ -155,6 +168,9 @@ export class Planner {
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
       usedBytes: Math.max(status?.usedBytes ?? 0, expectedBytes(view.state, owner?.task.spec)),
       leftBytes: memory.unfinished.leftBytes,
+      // The move would wait too.
+      awaited: move ? [] : this.#awaitedBy(set, volume, memory, view, status?.usedBytes ?? 0),
+      backupHolders: holdersWithOwn(view.state, set),
       hasLostBlocks: damage?.lost !== undefined,
       hasRoom: this.#roomFor(set, volume, memory, view, isOthersTurn),
       canRun: (node) => {

@@ -73,6 +73,14 @@ test.each<[string, Machines, object, string]>([
   ['a copy where the task cannot run is better than none', { unfit: 'bcde', unable: 'bcd' }, {}, 'e'],
   ['former members are asked for lost blocks', { inSync: 'ab', stale: 'cd', lost: 'd' }, { hasLostBlocks: true }, 'bc'],
   ['no member is surplus then', { inSync: 'abc', unfit: 'c' }, { hasLostBlocks: true }, 'bc'],
+  ['no spare begins while a machine is awaited', { stale: 'b', lost: 'b' }, { awaited: ['b'] }, ''],
+  ['an awaited machine is asked although its engine is not up', { stale: 'b', unfit: 'b' }, { awaited: ['b'] }, 'b'],
+  ['a spare that has begun goes on', { stale: 'b', lost: 'b' }, { awaited: ['b'], leftBytes: left({ d: 5 }) }, 'd'],
+  ['a returning copy replaces one beside a backup', { inSync: 'ac', stale: 'b' }, { backupHolders: ['a', 'c'] }, 'b'],
+  ['that choice lasts', { inSync: 'ab', stale: 'c' }, { backupHolders: ['a', 'c'] }, 'b'],
+  ['a copy beside a backup is not made anew elsewhere', { inSync: 'ac' }, { backupHolders: ['a', 'c'] }, 'c'],
+  ['a new copy avoids the backups', {}, { backupHolders: [...'abce'] }, 'd'],
+  ['whichever machine that leaves', {}, { backupHolders: [...'abde'] }, 'c'],
   ['no resync begins while too many are under way', {}, { mayAdd: false }, ''],
 ])('%s', (_, machines, more, targets) => {
   expect(plan(machines, more).targets).toEqual([...targets]);
