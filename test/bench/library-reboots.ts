@@ -20,8 +20,8 @@ const POLL_MS = 1000;
 const QUIET = { ms: 12_000, bytes: 5 * MB };
 /** Larger backups get no test restore in the background. */
 const TESTED_BYTES = 8 * 1024 ** 3;
-/** In libraries. The data directories also hold the database and the images, so they are compared with their size before. */
-const ALLOWED_GROWTH = 0.5;
+/** Two live copies and two backups, and in the same directories the database, the images and the journals. */
+const ALLOWED_STORED = { times: 4, otherBytes: 750 * MB };
 const NEW_BOOT_ID = `cat /proc/sys/kernel/random/uuid >/run/boot-id
   mount --bind /run/boot-id /proc/sys/kernel/random/boot_id`;
 
@@ -131,7 +131,7 @@ const figureOf = ({ series }: Size, metric: string): number =>
   series.find((one) => one.metric === metric)?.samples[0] ?? Number.NaN;
 
 export function compareReboots(small: Size | undefined, large: Size): Comparison[] {
-  const allowed = figureOf(large, 'the library is stored') + ALLOWED_GROWTH;
+  const allowed = ALLOWED_STORED.times + ALLOWED_STORED.otherBytes / large.sizeBytes;
   const stored = limitTotal(`${STORED}, ${sizeName(large)}`, figureOf(large, STORED), allowed);
   if (small === undefined) return [stored];
   const ratios = [REBOOT, CUT, RETURN]
