@@ -33,9 +33,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a machine that returns', { tim
   const list = async <T>(path: string) => (await fleet.client(spare).request<{ items: T[] }>('GET', path)).items;
   const task = async () => (await list<TaskView>('/v1/tasks'))[0];
   const holders = async () =>
-    (await list<BackupView>('/v1/backups?task=library'))
-      .find(({ newest }) => newest)
-      ?.holders.map(hostOf);
+    (await list<BackupView>('/v1/backups?task=library')).find(({ newest }) => newest)?.holders.map(hostOf);
   const sentBy = (host: number): number => lab.counters(host).txBytes;
 
   const untilCopiesOn = (primary: number, ...others: number[]) =>
