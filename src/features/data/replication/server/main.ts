@@ -1,8 +1,6 @@
-import { type ChildProcess, spawn } from 'node:child_process';
 import { realpathSync, rmSync, statSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { writeText } from '#adapters/host/sysfs.ts';
 import { readProcStat } from '#adapters/process/proc-fs.ts';
 import {
@@ -19,6 +17,7 @@ import { type AgentCalls, type ServerCalls, controlSocket, serverPidFile } from 
 import { abortConnections, waitsInReclaim } from './deadlock.ts';
 import { becomeIoFlusher, isIoFlusher } from './libc.ts';
 import { VolumeServer } from './volume-server.ts';
+import { Writeback } from './writeback.ts';
 
 // The volume server's program: `volume-server.js DATA-DIR BUILD`. See ../README.md.
 
@@ -34,10 +33,6 @@ const DEADLOCK_MS = 5000;
 const IDLE_MS = 60_000;
 /** Memory is released in the first quiet tick after this much CPU time, and again once the connections have shrunk their buffers. */
 const RELEASE = { afterMs: 500, quietMs: 20, againMs: 15_000 };
-const WRITEBACK = new URL(
-  import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js',
-  import.meta.url,
-);
 
 // The threads of libuv and V8 exist already, and writes wait for them too. Only a new start gives them the flag.
 if (!isIoFlusher() && becomeIoFlusher())
@@ -50,8 +45,7 @@ const firstConnection = Promise.withResolvers<void>();
 let heardAt = performance.now();
 let busyAt = performance.now();
 let reported = '';
-let writeback: ChildProcess | undefined;
-let flushed = '';
+const writeback = new Writeback();
 const cpuMs = { atTick: 0, atRelease: 0 };
 let releaseAgainAt = Number.POSITIVE_INFINITY;
 
@@ -88,8 +82,14 @@ const hello: ServerCalls['hello'] = async () => ({
   mounts: server.views(),
 });
 
+const prefetch: ServerCalls['prefetch'] = (request) => {
+  writeback.expectMount(performance.now());
+  return server.calls.prefetch(request);
+};
+
 function report(): void {
-  updateWriteback();
+  const dirs = server.mounts().flatMap(({ phase, dir }) => (phase === 'mounted' ? [dir] : []));
+  writeback.update(dirs, performance.now());
   const mounts = server.views();
   // The periodic writeback flushes idle volumes too, which is no news.
   const text = JSON.stringify(mounts, (key, value) => (key === 'flushes' ? undefined : value));
@@ -99,23 +99,6 @@ function report(): void {
     () => (heardAt = performance.now()),
     () => {},
   );
-}
-
-function updateWriteback(): void {
-  const dirs = server.mounts().flatMap(({ phase, dir }) => (phase === 'mounted' ? [dir] : []));
-  if (writeback === undefined && dirs.length > 0) {
-    const child = spawn(process.execPath, ['--jitless', '--max-semi-space-size=1', fileURLToPath(WRITEBACK)], {
-      stdio: ['pipe', 'ignore', 'ignore'],
-    });
-    const forget = (): void => void (writeback === child && (writeback = undefined));
-    child
-      .on('error', forget)
-      .on('exit', forget)
-      .stdin.on('error', () => {});
-    [writeback, flushed] = [child, ''];
-  }
-  if (JSON.stringify(dirs) !== flushed) writeback?.stdin?.write(`${JSON.stringify(dirs)}\n`);
-  flushed = JSON.stringify(dirs);
 }
 
 /** Bulk writes leave about 50 MB of buffers that are garbage, or free in the C heap. */
@@ -163,7 +146,7 @@ const umask = process.umask(0o077);
 rmSync(socketPath, { force: true });
 createServer((socket) => {
   agent?.socket.destroy();
-  agent = { socket, channel: new Channel(socket, { ...server.calls, hello }) };
+  agent = { socket, channel: new Channel(socket, { ...server.calls, hello, prefetch }) };
   firstConnection.resolve();
   reported = '';
   report();
