@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { whatIf } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
@@ -132,11 +133,12 @@ describe('the image of a task with a replicated volume', () => {
     return { ...cluster, peer, missingOn: imageGaps(peer, cluster.task('db')).map(({ to }) => to.nodeId) };
   }
 
-  function copyFrom(peer: Peer, failsOn?: string) {
+  function copyFrom(peer: Peer, failsOn?: string, mono = () => 0) {
+    const list = vi.fn(async () => [{ sizeBytes: GIB, references: [image] }]);
     const targets: string[] = [];
     const replication = startImageReplication({
       peer,
-      imageStore: { list: async () => [{ sizeBytes: GIB, references: [image] }] } as never,
+      imageStore: { list } as never,
       catalog: { identify: async () => pinned(1) },
       jobs: [],
       operations: {
@@ -145,12 +147,12 @@ describe('the image of a task with a replicated volume', () => {
           if (to === failsOn) throw new TaskOrgError('runtime_failed', 'the engine refused it');
         },
       },
-      clock: { mono: () => 0, at: () => () => {} } as never,
+      clock: { mono, at: () => () => {} } as never,
       log: SILENT_LOG,
     });
     onTestFinished(replication.stop);
     replication.copyNow();
-    return { targets, problems: replication.problems };
+    return { ...replication, targets, list };
   }
 
   it('is missing only on a living machine with a copy', () => {
@@ -164,6 +166,18 @@ describe('the image of a task with a replicated volume', () => {
 
   it.each([[[N1]], [[N1, N3]]])('goes there at once, and nowhere else, if %j have it', async (holders) => {
     const { targets } = copyFrom(withImageOn(holders).peer);
+    await vi.waitFor(() => expect(targets).toEqual([N2]));
+  });
+
+  it('is not copied in the first seconds after a machine has died', async () => {
+    const { peer, members } = withImageOn([N1], { dead: [N3] });
+    Object.assign(members.get(N3) ?? {}, { since: 1000 });
+    let now = 3000;
+    const { targets, list, copyNow } = copyFrom(peer, undefined, () => now);
+    await setImmediate();
+    expect(list).not.toHaveBeenCalled();
+    now = 6000;
+    copyNow();
     await vi.waitFor(() => expect(targets).toEqual([N2]));
   });
 

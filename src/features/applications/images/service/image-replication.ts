@@ -29,6 +29,8 @@ const ROUND_MS = 5_000;
 const RETRY_MS = 30_000;
 /** Loading needs a multiple of the image's size, because the engine unpacks it while it still has the archive. */
 const DISK_FACTOR = 3;
+/** A copy keeps two engines busy, so none begins while the successors of a machine that has just died are starting. */
+const FAILOVER_MS = 5_000;
 const BRING_MS = 1_800_000;
 const MAX_PROBLEMS = 4;
 const MAX_PROBLEM_CHARS = 1000;
@@ -136,6 +138,8 @@ export function startImageReplication(deps: {
   }
 
   const copyImages = coalesce(async () => {
+    const members = [...peer.members().values()];
+    if (members.some(({ status, since }) => status === 'dead' && clock.mono() < since + FAILOVER_MS)) return;
     const gaps = [...peer.state().tasks.values()]
       .flatMap((task) => imageGaps(peer, task))
       .filter(({ from }) => from === peer.self);
