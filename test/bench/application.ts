@@ -21,13 +21,19 @@ const SHORT_LEASE_MS = 2000;
 /** A master gives a voter that has just returned one ordinary lease before it fails anything over. */
 const SETTLE_MS = 5000;
 
-/** What no failover can beat: the lease, and a plain engine that starts the killed database in a new container. */
-function bounds(context: BenchContext, lab: HostLab): Promise<readonly number[]> {
+/**
+ * What no failover can beat: the lease, and a plain engine that starts the killed database in a new container. On a network of its own,
+ * as Compose makes one, the engine also sets up a resolver in the container.
+ */
+async function bounds(context: BenchContext, lab: HostLab, network: 'bridge' | 'own'): Promise<readonly number[]> {
+  if (!context.sides.has('reference')) return [];
   const docker = (...args: string[]) => lab.run(1, ['docker', ...args]);
   const wait = `until ${postgresProgram('pg_isready')} -q -U postgres -h ${lab.address(1)} -p 5433; do sleep 0.05; done`;
-  return repeatWarm(context, 'lease + docker run', context.referenceTrials, async () => {
+  if (network === 'own') await docker('network', 'create', network);
+  const flags = ['--name=plain', `--network=${network}`, '-p', '5433:5432', '-v', `plain:${PGDATA}`];
+  return await repeatWarm(context, `lease + docker run --network=${network}`, context.referenceTrials, async () => {
     const start = performance.now();
-    await docker('run', '-d', '--name=plain', '-p', '5433:5432', '-v', `plain:${PGDATA}`, 'postgres:17-bookworm');
+    await docker('run', '-d', ...flags, 'postgres:17-bookworm');
     await lab.run(1, ['sh', '-c', wait]);
     const ms = performance.now() - start;
     await docker('rm', '--force', 'plain');
@@ -92,11 +98,8 @@ export const benchApplication = (context: BenchContext): Promise<BenchReport> =>
       unit,
       samples,
     });
-    const bound = series(
-      'plain engine',
-      'lease + start of the database',
-      context.sides.has('reference') ? await bounds(context, lab) : [],
-    );
+    const bound = series('plain engine', 'lease + start of the database', await bounds(context, lab, 'bridge'));
+    const onNetwork = series('plain engine', '  on a network of its own', await bounds(context, lab, 'own'));
     const { samples, slowest, lostUploads } = await powerCuts(context, lab);
     const errors = samples.map((ms, i) => (100 * Math.abs((slowest[i]?.totalMs ?? 0) - ms)) / ms);
     const ours = series('task-org', OUTAGE, samples);
@@ -115,6 +118,7 @@ export const benchApplication = (context: BenchContext): Promise<BenchReport> =>
         ),
         ...phaseSeries(slowest),
         bound,
+        onNetwork,
       ].filter((one) => one.samples.length > 0),
       comparisons: [
         limit(`${OUTAGE}, median`, samples, 3000),
