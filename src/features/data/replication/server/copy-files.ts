@@ -40,6 +40,7 @@ import {
   summaryPath,
   UNKNOWN,
 } from './copy-layout.ts';
+import { linksAndSize } from './libc.ts';
 import { SKIPS_CHECKS } from './planted-defects.ts';
 import type { Prefetch } from './prefetch.ts';
 
@@ -197,7 +198,7 @@ export class CopyFiles {
 
   /** An open file still takes writes after it has been deleted, and loses them when it is closed. */
   #requireWhole(name: 'image' | 'checksums'): void {
-    const { nlink, size } = fstatSync(this.#fd[name]);
+    const { nlink, size } = linksAndSize(this.#fd[name]);
     if (nlink === 0) throw new DamagedCopy(`its file "${name}" has been deleted`);
     if (size < this.#length[name] && !SKIPS_CHECKS) throw new DamagedCopy(`its file "${name}" has been cut short`);
     this.#length[name] = size;

@@ -1,3 +1,4 @@
+import { fstatSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { getSystemErrorName } from 'node:util';
 import { SystemError } from '#storage/snapshots/system-calls.ts';
@@ -24,6 +25,10 @@ const MFD_CLOEXEC = 1;
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
 const RWF_NOWAIT = 8;
+const AT_EMPTY_PATH = 0x1000;
+const STATX_NLINK_SIZE = 0x4 | 0x200;
+/** The size of `struct statx`, and offsets in it. */
+const STATX = { bytes: 256, nlink: 16, size: 40 } as const;
 const PR_SET_IO_FLUSHER = 57;
 const PR_GET_IO_FLUSHER = 58;
 /** The same on every architecture. */
@@ -63,15 +68,27 @@ export function readOnce(fd: number, into: Buffer): number {
   return length < 0 ? -koffi.errno() : length;
 }
 
-function bindPreadv2(): ((...args: unknown[]) => number | bigint) | undefined {
-  const iovec = koffi.pointer(koffi.struct({ base: 'void *', length: 'size_t' }));
+/** Undefined with a C library that lacks the function. */
+function optional<Call>(bind: () => Call): Call | undefined {
   try {
-    return library.func('preadv64v2', 'long', ['int', iovec, 'int', 'int64_t', 'int']);
+    return bind();
   } catch {
-    return undefined; // Another C library.
+    return undefined;
   }
 }
-const preadv2 = bindPreadv2();
+const iovec = koffi.pointer(koffi.struct({ base: 'void *', length: 'size_t' }));
+const preadv2 = optional(() => library.func('preadv64v2', 'long', ['int', iovec, 'int', 'int64_t', 'int']));
+const statx = optional(() => library.func('int statx(int, str, int, uint, void *)'));
+const statxResult = Buffer.alloc(STATX.bytes);
+
+/**
+ * Unlike `fstat`, it does not ask for the file's times. Once they have been asked for, Linux 6.13 and later give the next write a new
+ * time, so a check after every flush would make every flush change the inode.
+ */
+export function linksAndSize(fd: number): { readonly nlink: number; readonly size: number } {
+  if (statx?.(fd, '', AT_EMPTY_PATH, STATX_NLINK_SIZE, statxResult) !== 0) return fstatSync(fd);
+  return { nlink: statxResult.readUInt32LE(STATX.nlink), size: Number(statxResult.readBigUInt64LE(STATX.size)) };
+}
 
 /** Reads as much as the page cache has from `position` on, which saves the hand-over to a thread. 0 after any error. */
 export const readCached = (fd: number, into: Buffer, position: number): number =>
