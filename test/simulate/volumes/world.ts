@@ -53,6 +53,7 @@ export class World {
       ...{ ...PRIMARY_CONFIG, ...GEOMETRY, windowBytes: 96, flushBytes: 24, piecesInFlight: rng.int(1, 4) },
       ...{ periodMs: oneOf(50, 2000), memberWaitMs: oneOf(0, 3000), bookmarkMs: oneOf(0, 0, 50) },
       checkpointMs: oneOf(300, 3000, 30_000),
+      earlyFlushAfter: oneOf(0, 1, 16),
     };
     const nodes = Array.from({ length: rng.int(3, 5) }, (_, i) => `m${i}` as NodeId);
     this.records = new Records(nodes);

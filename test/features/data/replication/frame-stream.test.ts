@@ -40,6 +40,17 @@ test('frames arrive whole and in order however they are split, and stay valid wh
   );
 });
 
+test('the writes of a group commit and their flush reach the socket together', () => {
+  const writes: Buffer[] = [];
+  const socket = new Duplex({ read: () => {}, write: (chunk) => void writes.push(Buffer.from(chunk)) });
+  const sender = new FrameStream(socket, () => true);
+  const [write, flush] = [Buffer.alloc(200_000, 'write'), Buffer.from('flush')];
+  const both = Buffer.concat([write, flush]);
+  sender.send(write, true);
+  sender.send(flush);
+  expect(writes.map((bytes) => bytes.equals(both))).toEqual([true]);
+});
+
 test('a frame over the limit ends the connection before it is buffered', async () => {
   const socket = new PassThrough();
   new FrameStream(socket, () => true);

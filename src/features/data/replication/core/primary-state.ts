@@ -23,6 +23,8 @@ export interface PrimaryConfig extends Geometry {
   readonly windowBytes: number;
   /** A copy is told to flush after this much. */
   readonly flushBytes: number;
+  /** Once so many flushes in a row have each followed exactly one write, the next one is begun with its write. */
+  readonly earlyFlushAfter: number;
   /** Time from a write to the checkpoint that covers it. A returning copy compares the extents of about that time too many. */
   readonly checkpointMs: number;
   /** Time from a write to the end of its period, which makes its checksums durable and lets a rollback be recognized. */
@@ -45,6 +47,7 @@ export const PRIMARY_CONFIG: PrimaryConfig = {
   silenceMs: 15_000,
   windowBytes: 16 * 1024 ** 2,
   flushBytes: 4 * 1024 ** 2,
+  earlyFlushAfter: 16,
   checkpointMs: 30_000,
   periodMs: 2000,
   memberWaitMs: 15_000,
@@ -180,6 +183,8 @@ export interface PrimaryState {
   seq: number;
   completed: number;
   isDirty: boolean;
+  /** The writes since the application's latest flush, and how many of its flushes in a row have each followed exactly one write. */
+  readonly pattern: { writes: number; repeats: number };
   readonly waiters: Waiter[];
   /** The one write in progress. `period` is set once its own copy has been given it. */
   write: { readonly request: number; readonly write: Write; readonly since: number; period?: Period } | undefined;

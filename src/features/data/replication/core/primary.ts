@@ -63,6 +63,7 @@ export function createPrimary({ self, own, hasCrashed, damaged, ...given }: Prim
     seq: 1,
     completed: 0,
     isDirty: true,
+    pattern: { writes: 0, repeats: 0 },
     waiters: [],
     write: undefined,
     counts: { writtenBytes: 0, flushes: 0, resyncedBytes: 0, comparedBytes: 0, repairedPieces: 0 },
@@ -98,9 +99,7 @@ function handle(step: Step, event: PrimaryEvent): void {
       mirrorWrite(step);
       break;
     case 'flush':
-      state.counts.flushes++;
-      if (state.isDirty) flushAll(step);
-      wait(step, event.request, false);
+      onFlush(step, event.request);
       break;
     case 'checked':
       onChecked(step, event);
@@ -204,6 +203,18 @@ function mirrorWrite(step: Step): void {
   }
   countSent(step, state.local, bytes);
   effects.push({ type: 'answer', request });
+  // A database's log alternates between one write and one flush. The copies can then flush while that request is still on its way.
+  if (++state.pattern.writes === 1 && state.pattern.repeats >= state.config.earlyFlushAfter) flushAll(step);
+}
+
+/** Without a write since the latest flush began, the request only waits for that one. */
+function onFlush(step: Step, request: number): void {
+  const { counts, pattern, isDirty } = step.state;
+  counts.flushes++;
+  if (pattern.writes > 0) pattern.repeats = pattern.writes === 1 ? pattern.repeats + 1 : 0;
+  pattern.writes = 0;
+  if (isDirty) flushAll(step);
+  wait(step, request, false);
 }
 
 function flushAll(step: Step): void {

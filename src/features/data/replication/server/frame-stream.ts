@@ -6,9 +6,12 @@ import { LENGTH_BYTES, MAX_BODY_BYTES, MAX_WRITE_BYTES } from './wire.ts';
 // Frames on a socket. Unlike `splitFrames` it uses no promises and reuses its buffer, because every fsync waits for it twice.
 
 const FIRST_BUFFER_BYTES = 32 * 1024;
-/** Small writes wait this long, and up to this size, for the flush that usually follows, so that both travel in one packet. */
+/**
+ * Writes wait this long, and up to this size, for the flush that usually follows, so that both are sent at once. A TLS socket takes one
+ * write for each turn of the event loop, so a flush that is sent separately can be held up by the sync of the primary's own copy.
+ */
 const HOLD_MS = 20;
-const HOLD_BYTES = 64 * 1024;
+const HOLD_BYTES = 256 * 1024;
 /** A buffer that has grown is given up after this time, or every connection that once had a resync would keep up to 2 MiB. */
 const SHRINK_MS = 10_000;
 /** A TLS socket keeps buffers as large as its largest writes until it closes, which after a resync would be 8 MiB for each volume. */
@@ -113,6 +116,7 @@ export class FrameStream {
     const [first, second] = this.#held;
     if (first === undefined) return;
     this.#write(second === undefined ? first : Buffer.concat(this.#held));
+    if (second !== undefined) for (const frame of this.#held) free(frame);
     this.#held = [];
     this.#heldBytes = 0;
   }
@@ -131,7 +135,7 @@ export class FrameStream {
       const isLast = slice.length === bytes.length;
       if (isLast) this.#unsent.shift();
       else this.#unsent[0] = bytes.subarray(SLICE_BYTES);
-      if (isLast && slice.buffer.byteLength >= HOLD_BYTES) socket.write(slice, (error) => error || free(slice));
+      if (isLast && slice.buffer.byteLength > Buffer.poolSize) socket.write(slice, (error) => error || free(slice));
       else socket.write(slice);
     }
   }

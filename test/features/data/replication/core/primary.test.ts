@@ -96,6 +96,45 @@ describe('members', () => {
   });
 });
 
+describe('an early flush', () => {
+  const ANSWER = { type: 'answer', request: 2 };
+
+  /** Its application has alternated between a write and a flush. */
+  function committing(commits = config.earlyFlushAfter) {
+    const primary = openPrimary();
+    for (let i = 0; i < commits; i++) {
+      primary.writeAndFlush();
+      expect([SELF, REPLICA].flatMap(primary.flushed)).toEqual([ANSWER]);
+    }
+    const write = (): PrimaryEffect[] => {
+      primary.post({ type: 'write', request: 1, write: WRITE });
+      return primary.post({ type: 'written' });
+    };
+    return { ...primary, write, flush: () => primary.post({ type: 'flush', request: 2 }) };
+  }
+
+  test('goes to every copy with the write, and the request then waits for all of them', () => {
+    const { write, flush, flushed } = committing();
+    expect(sent(write(), 'flush')).toMatchObject([{ node: REPLICA }, { node: SELF }]);
+    expect([...flushed(SELF), ...flush()]).toEqual([]);
+    expect(flushed(REPLICA)).toEqual([ANSWER]);
+  });
+
+  test('does not cover a second write, which also ends the pattern', () => {
+    const { write, flush, flushed } = committing();
+    write();
+    expect(sent(write(), 'flush')).toEqual([]);
+    expect([SELF, REPLICA].flatMap(flushed)).toEqual([]);
+    expect(flush()).toMatchObject([{ message: { type: 'flush' } }, { message: { type: 'flush' } }]);
+    expect([SELF, REPLICA].flatMap(flushed)).toEqual([ANSWER]);
+    expect(sent(write(), 'flush')).toEqual([]);
+  });
+
+  test('needs enough repeats', () => {
+    expect(sent(committing(config.earlyFlushAfter - 1).write(), 'flush')).toEqual([]);
+  });
+});
+
 test('a checkpoint does not begin during a write', () => {
   const { state, post, advance } = openPrimary();
   const { period } = state;
