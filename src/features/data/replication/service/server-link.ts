@@ -25,6 +25,8 @@ const STALL_MS = 1000;
 const RESTART_PAUSE_MS = 500;
 /** An outdated server goes on serving until this agent has reached the cluster and finished starting, or at most the longer time. */
 const REPLACE_MS = { afterReady: 1000, latest: 10_000 };
+/** The threads of a parallel collection spin while one of them waits for a core, which stopped commits for 5 ms each time. */
+const NODE_FLAGS = ['--max-semi-space-size=4', '--no-parallel-scavenge', '--expose-gc'];
 const PROGRAM = fileURLToPath(
   new URL(import.meta.url.endsWith('.ts') ? '../server/main.ts' : './volume-server.js', import.meta.url),
 );
@@ -137,7 +139,7 @@ export class ServerLink {
   async #start(): Promise<Channel<ServerCalls>> {
     if (this.#replacement !== undefined) await this.#replacement.promise;
     if (this.#isClosed) throw new TaskOrgError('busy', 'the peer is shutting down', { retryable: true });
-    const args = ['--max-semi-space-size=4', '--expose-gc', PROGRAM, this.#dataDir, this.#ownBuild()];
+    const args = [...NODE_FLAGS, PROGRAM, this.#dataDir, this.#ownBuild()];
     const env = { ...process.env, UV_THREADPOOL_SIZE: '64' };
     // The new server cannot find one that has not written its pid file yet, and both would run.
     this.#overdue?.kill('SIGKILL');
