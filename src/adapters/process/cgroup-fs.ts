@@ -16,7 +16,8 @@ export interface CgroupMount {
 /** cgroup mounts of this process, from /proc/self/mountinfo (proc(5)). Empty where there are none. */
 export function cgroupMounts(): CgroupMount[] {
   const text = readText('/proc/self/mountinfo', 'utf8') ?? '';
-  const mounts: CgroupMount[] = [];
+  // A later mount hides an earlier one at the same place.
+  const mounts = new Map<string, CgroupMount>();
   for (const line of text.split('\n')) {
     const [left, right] = line.split(' - ');
     const type = right?.split(' ')[0];
@@ -24,9 +25,10 @@ export function cgroupMounts(): CgroupMount[] {
     const fields = left?.split(' ') ?? [];
     const controllers =
       type === 'cgroup2' ? ['v2'] : (right?.split(' ')[2] ?? '').split(',').map((c) => c.replace('name=', ''));
-    mounts.push({ controllers, v2: type === 'cgroup2', dir: fields[4] ?? '', root: fields[3] ?? '/' });
+    const dir = fields[4] ?? '';
+    mounts.set(dir, { controllers, v2: type === 'cgroup2', dir, root: fields[3] ?? '/' });
   }
-  return mounts;
+  return [...mounts.values()];
 }
 
 /** Group of a process in each hierarchy: `v2` or v1 controller -> path inside the hierarchy. Undefined when it is gone. */

@@ -1,4 +1,4 @@
-import { appendFileSync, readSync, renameSync, statSync, truncateSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, readSync, renameSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { appendFile, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { serialQueue } from '#driver/serial-queue.ts';
@@ -115,6 +115,8 @@ async function rotateFile(path: string, keepBytes: number): Promise<void> {
 export const rotatedFrom = (path: string): number => readNumber(`${path}.1.from`) ?? 0;
 
 export function readTimes(path: string): TimeSample[] {
+  // Most have none, and an exception costs more than the look.
+  if (!existsSync(path)) return [];
   return (readText(path) ?? '')
     .split('\n')
     .map((line) => ({ ms: Number(line.split(' ')[0]), size: Number(line.split(' ')[1]) }))

@@ -5,7 +5,7 @@ import { formatReplicaId, parseReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ObservedReplica } from '#core/reconcile/types.ts';
 import type { KillTarget } from '#model/boot-protocol.ts';
 import { wallMs } from '#model/ids.ts';
-import { removeCgroup, wasOomKilled } from './replica-cgroup.ts';
+import { removeCgroup, rmdirQuietly, wasOomKilled } from './replica-cgroup.ts';
 import type { ReplicaRecord } from './replica-record.ts';
 import { isAlive, killTarget } from './kill-target.ts';
 import { EXIT_FILE, noteExit, readExit } from './launcher.ts';
@@ -16,7 +16,7 @@ import type { CpuSample } from './process-stats.ts';
 /** As a shell and Docker write a death by SIGKILL. */
 export const KILLED = 137;
 const RETRY_MS = 100;
-const THIS_BOOT = bootId();
+export const THIS_BOOT = bootId();
 
 /** One run of a process replica: its record, whether it still runs, and what to do when it ends. */
 export class ProcessReplica {
@@ -82,21 +82,24 @@ export class ProcessReplica {
 
   async #finish(): Promise<void> {
     this.#watcher?.close();
-    const sameBoot = this.record.bootId === THIS_BOOT;
+    const { bootId, killPaths, cgroupDirs } = this.record;
+    // The kernel removes only an empty cgroup, so this proves that nothing is left. After a failure, its counters are still needed.
+    const isClean = readExit(this.dir).code === 0 && killPaths.length > 0 && killPaths.every(rmdirQuietly);
+    const mayRun = bootId === THIS_BOOT && !isClean;
     // Unkillable for now (a process in the kernel): it is not over before it is gone. Its cgroup not to be seen at all: this
     // is another container of the same machine, and what ran in the former one went with it.
-    while (sameBoot && !(await killTarget(this.target)) && isAlive(this.target) !== undefined) await delay(RETRY_MS);
+    while (mayRun && !(await killTarget(this.target)) && isAlive(this.target) !== undefined) await delay(RETRY_MS);
     for (const target of this.beside.values()) await killTarget(target);
-    const noted = readExit(this.dir).code;
+    const noted = isClean ? 0 : readExit(this.dir).code;
     this.exitCode = noted ?? KILLED;
-    this.oomKilled = this.exitCode !== 0 && wasOomKilled(this.record.cgroupDirs);
+    this.oomKilled = this.exitCode !== 0 && wasOomKilled(cgroupDirs);
     try {
       if (noted === undefined) await noteExit(this.dir, KILLED);
       await this.logs.sample(Date.now());
     } catch {
       // a full disk: the next agent will conclude the same
     }
-    await removeCgroup(this.record.cgroupDirs);
+    await removeCgroup(isClean ? cgroupDirs.filter((dir) => !killPaths.includes(dir)) : cgroupDirs);
     this.running = false;
     this.#resolveEnded();
   }

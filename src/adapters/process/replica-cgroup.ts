@@ -1,7 +1,7 @@
-import { existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
+import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmdirSync, write, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { promisify } from 'node:util';
 import { readText, writeText } from '../host/sysfs.ts';
 import { type CgroupMount, cgroupMounts, cgroupsOf, cgroupTree, directoryOf } from './cgroup-fs.ts';
 
@@ -53,6 +53,11 @@ function prepareParents(parent: string): readonly Group[] {
     if (mount.v2) delegate(dirname(dir));
     if (!makeGroup({ mount, dir })) continue;
     if (mount.v2) delegate(dir);
+    if (mount.controllers.includes('cpuset')) {
+      inheritCpuset(dir);
+      // The kernel then copies the cores and memory nodes to each new group.
+      writeText(join(dir, 'cgroup.clone_children'), '1');
+    }
     groups.push({ mount, dir });
   }
   prepared = { parent, groups, until: now + PARENTS_VALID_MS };
@@ -60,14 +65,13 @@ function prepareParents(parent: string): readonly Group[] {
 }
 
 /** False if this hierarchy does not allow it; the others may. */
-function makeGroup({ mount, dir }: Group): boolean {
+function makeGroup({ dir }: Group): boolean {
   try {
     mkdirSync(dir, { recursive: true });
+    return true;
   } catch {
     return false;
   }
-  if (mount.controllers.includes('cpuset')) inheritCpuset(dir);
-  return true;
 }
 
 /**
@@ -96,7 +100,9 @@ export function createReplicaCgroup(parent: string, name: string, limits: Cgroup
  */
 export async function enterCgroup(dirs: readonly string[], pid: number): Promise<void> {
   const [first, ...others] = dirs.map((dir) => join(dir, 'cgroup.procs'));
-  if (first !== undefined) await writeFile(first, String(pid));
+  if (first === undefined) return;
+  const fd = openSync(first, 'w');
+  await promisify(write)(fd, String(pid)).finally(() => closeSync(fd));
   for (const file of others) writeFileSync(file, String(pid));
 }
 
@@ -190,7 +196,8 @@ const read = (dir: string, file: string): string | undefined => readText(join(di
 /** False if a group is still in use. */
 export const removeCgroupTree = (dir: string): boolean => cgroupTree(dir).reverse().every(rmdirQuietly);
 
-function rmdirQuietly(dir: string): boolean {
+/** False if the group has a process or a subgroup. */
+export function rmdirQuietly(dir: string): boolean {
   try {
     rmdirSync(dir);
     return true;

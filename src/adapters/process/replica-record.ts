@@ -1,4 +1,4 @@
-import { readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { readdir, readFile, rename, rm, rmdir, unlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
@@ -70,9 +70,16 @@ export function parseRecord(text: string): ReplicaRecord | undefined {
   return validator.Check(value) ? value : undefined;
 }
 
-/** Retries, because a rotation of its logs or an agent that is ending can add a file meanwhile. */
-export const removeReplicaDirectory = (dir: string): Promise<void> =>
-  rm(dir, { recursive: true, force: true, maxRetries: 5 });
+/** The directory holds only files, which takes half as many calls as `rm` makes. */
+export async function removeReplicaDirectory(dir: string): Promise<void> {
+  try {
+    await Promise.all((await readdir(dir)).map((name) => unlink(join(dir, name))));
+    await rmdir(dir);
+  } catch {
+    // A rotation of its logs or an agent that is ending can add a file meanwhile.
+    await rm(dir, { recursive: true, force: true, maxRetries: 5 });
+  }
+}
 
 export async function recordDirectories(replicasDir: string): Promise<string[]> {
   const entries = await readdir(replicasDir, { withFileTypes: true }).catch(() => []);

@@ -12,8 +12,8 @@ import type { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
 import { type LaunchedReplica, launchReplica, launchWithoutFork } from './launcher.ts';
 import { inNewNetwork } from './own-network.ts';
-import { bootId, readProcStat } from './proc-fs.ts';
-import { targetOf } from './process-replica.ts';
+import { readProcStat } from './proc-fs.ts';
+import { THIS_BOOT, targetOf } from './process-replica.ts';
 import type { Spawner } from './spawner.ts';
 import { resolveUser } from './users.ts';
 import { prepareEnvironment } from './work-directory.ts';
@@ -91,7 +91,7 @@ export async function startReplica(
       memoryBytes: spec.memoryBytes,
       pid: launched.pid,
       startTicks,
-      bootId: bootId(),
+      bootId: THIS_BOOT,
       startedAt: Date.now(),
       ports: [...ports],
       ...storedEnv(around.env, desired.secretEnv),

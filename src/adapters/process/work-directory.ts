@@ -55,8 +55,8 @@ export async function prepareEnvironment(
   env.TASKORG_GENERATION = formatGeneration(replica.generation);
   env.TASKORG_WORKDIR = work;
   const cwd = resolve(work, spec.workdir);
-  if (cwd === work || cwd.startsWith(`${work}/`)) await makeFor(cwd, user);
-  else if (!existsSync(cwd))
+  if (cwd.startsWith(`${work}/`)) await makeFor(cwd, user);
+  else if (cwd !== work && !existsSync(cwd))
     throw new TaskOrgError('runtime_failed', `the workdir ${cwd} does not exist on this machine`, {
       hint: 'create it there, or use a relative path',
     });
