@@ -239,7 +239,7 @@ export const BENCHES: ReadonlyMap<
   [
     'jobs',
     {
-      about: 'batch jobs and compile-and-run (against Nomad and xargs -P)',
+      about: 'batch jobs and compile-and-run (against Slurm, Nomad and xargs -P)',
       run: benchJobs,
       trials: 3,
       parts: JOBS_PARTS,

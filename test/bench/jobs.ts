@@ -1,5 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
+import { readText } from '#adapters/host/sysfs.ts';
 import type { Fleet } from '#test/fixtures/fleet.ts';
 import { commandLine } from '#chaos/scenario/hosts/processes.ts';
 import type { HostLab } from '#test/fixtures/host-lab.ts';
@@ -9,15 +11,16 @@ import { DEFAULT_SETTINGS, isFinished } from '#features/compute/jobs/model.ts';
 import type { JobDetail, JobPage, SchedulerView } from '#features/compute/jobs/schemas.ts';
 import { OurCluster } from './ours.ts';
 import { startNomad } from './reference/nomad.ts';
+import { requireSlurm, type Slurm, startSlurm } from './reference/slurm.ts';
 import { atLeast, type BenchReport, compare, limit, limitTotal, type Series } from './report.ts';
 import { type BenchContext, inTurn, onHosts, repeatWarm } from './rig.ts';
 import { benchCode } from './code.ts';
 
-export const JOBS_PARTS = ['rate', 'queue', 'nomad', 'code'];
+export const JOBS_PARTS = ['rate', 'slurm', 'queue', 'nomad', 'code'];
 
 /** Per trial. The agents' code is still being compiled during the first hundreds. */
 const JOBS = 1000;
-const TARGET_PER_SECOND = 200;
+const TARGET_PER_SECOND = 300;
 const CODE_TRIALS = 20;
 const TIMEOUT_MS = 600_000;
 const RATE = 'short process jobs';
@@ -55,28 +58,52 @@ type Measurement = (
   hosts: readonly number[],
   fleet: Fleet,
   count: number,
+  slurm?: Slurm,
 ) => Promise<Series[]>;
 
-const measureRate: Measurement = async (context, lab, hosts, fleet, count) => {
-  const costs: number[] = [];
-  const ours = async (round: number): Promise<number> => {
-    const before = cpuMsOf(lab, hosts);
-    const rate = await perSecond(count, () => runOn(fleet, `rate${round}`, { array: count }));
-    if (round >= 0) costs.push((cpuMsOf(lab, hosts) - before) / count);
-    return rate;
-  };
-  const xargs = `seq ${count} | xargs -n1 -P${hosts.length * availableParallelism()} /bin/true`;
-  const rates = await inTurn(context, [
-    { subject: 'task-org', trials: context.sides.has('ours') ? context.trials : 0, trial: ours },
-    {
-      subject: 'xargs -P',
-      trials: context.sides.has('reference') ? context.referenceTrials : 0,
-      trial: () => perSecond(count, () => lab.run(1, ['sh', '-c', xargs])),
+/** A job that appends its index to a file of its host, which shows that it ran whatever its scheduler reports. */
+const witness = (lab: HostLab, name: string, index: string): string => `echo $${index} >>${lab.homeInside}/${name}.ran`;
+
+const indicesRun = (lab: HostLab, hosts: readonly number[], name: string): string[] =>
+  hosts.flatMap((host) => readText(join(lab.paths(host).home, `${name}.ran`))?.split('\n') ?? []).filter(Boolean);
+
+const measureRate: Measurement = async (context, lab, hosts, fleet, count, slurm) => {
+  const costs = new Map<string, number[]>();
+  const contender = (subject: string, trials: number, runArray: (name: string) => Promise<unknown>) => ({
+    subject,
+    trials,
+    trial: async (round: number): Promise<number> => {
+      const name = `${subject.split(' ')[0]}${round}`;
+      const before = cpuMsOf(lab, hosts);
+      const rate = await perSecond(count, () => runArray(name));
+      if (round >= 0) costs.set(subject, [...(costs.get(subject) ?? []), (cpuMsOf(lab, hosts) - before) / count]);
+      const ran = indicesRun(lab, hosts, name).map(Number);
+      if (ran.length !== count || !ran.sort((a, b) => a - b).every((index, i) => index === i))
+        throw new Error(
+          `${subject} did not run each of ${count} jobs once: ${ran.length} runs, ${new Set(ran).size} jobs`,
+        );
+      return rate;
     },
+  });
+  const referenceTrials = context.sides.has('reference') ? context.referenceTrials : 0;
+  const slots = hosts.length * availableParallelism();
+  const rates = await inTurn(context, [
+    contender('task-org', context.sides.has('ours') ? context.trials : 0, (name) =>
+      runOn(fleet, name, { array: count, command: ['/bin/sh', '-c', witness(lab, name, 'TASKORG_ARRAY_INDEX')] }),
+    ),
+    contender('slurm', slurm ? referenceTrials : 0, async (name) => {
+      await slurm?.submit(count, witness(lab, name, 'SLURM_ARRAY_TASK_ID'));
+      // Asking Slurm all the time would slow it down.
+      await until('Slurm has run the jobs', TIMEOUT_MS, async () => indicesRun(lab, hosts, name).length >= count, 50);
+      await until('Slurm has ended the jobs', TIMEOUT_MS, async () => slurm?.isIdle(), 20);
+    }),
+    contender('xargs -P', referenceTrials, (name) =>
+      lab.run(1, ['sh', '-c', `seq 0 ${count - 1} | xargs -n1 -P${slots} /bin/sh -c '${witness(lab, name, '0')}'`]),
+    ),
   ]);
   return [
     ...Array.from(rates, ([subject, samples]) => ({ subject, metric: RATE, unit: '1/s', samples })),
-    ...(costs.length > 0 ? [{ subject: 'task-org', metric: COST, unit: 'ms', samples: costs }] : []),
+    ...Array.from(costs, ([subject, samples]) => ({ subject, metric: COST, unit: 'ms', samples })),
   ];
 };
 
@@ -123,20 +150,24 @@ const measureQueue: Measurement = async (context, lab, hosts, fleet, count) => {
   return series;
 };
 
-/** Batch jobs beside Nomad, with xargs -P as the upper bound. */
+/** Batch jobs beside Slurm and Nomad, with xargs -P as the upper bound. */
 export async function benchJobs(context: BenchContext): Promise<BenchReport> {
   const hosts = context.hosts ?? 3;
   const count = Math.ceil(JOBS * context.scale);
   const parts = context.parts ?? JOBS_PARTS;
   const hasOurs = context.sides.has('ours');
+  const hasSlurm = context.sides.has('reference') && parts.includes('slurm');
+  if (hasSlurm) requireSlurm();
+  let slurm: Slurm | undefined;
   const series: Series[] = [];
   if (parts.some((part) => part !== 'code'))
     await onHosts(context, hosts, false, async (lab, all) => {
       const cluster = new OurCluster(lab, all);
       try {
         if (hasOurs) await cluster.form().then(() => cluster.lastingMaster());
-        if (parts.includes('rate') || parts.includes('nomad'))
-          series.push(...(await measureRate(context, lab, all, cluster.fleet, count)));
+        if (hasSlurm) slurm = await startSlurm(lab, all, count);
+        if (['rate', 'slurm', 'nomad'].some((part) => parts.includes(part)))
+          series.push(...(await measureRate(context, lab, all, cluster.fleet, count, slurm)));
         // At most half of the shorter queue, so that it does not run empty.
         if (hasOurs && parts.includes('queue'))
           series.push(...(await measureQueue(context, lab, all, cluster.fleet, Math.min(count, 500))));
@@ -159,6 +190,7 @@ export async function benchJobs(context: BenchContext): Promise<BenchReport> {
     find(metric) && limitTotal(metric, Math.max(...samplesOf(metric)), allowed);
   const comparisons = [
     find(RATE) && atLeast('jobs per second: at least', samplesOf(RATE), TARGET_PER_SECOND),
+    compare('jobs per second: slurm', find(RATE), find(RATE, 'slurm'), 'larger', 1),
     compare('jobs per second: nomad', find(RATE), find(RATE, 'nomad'), 'larger', 2),
     compare('jobs per second: xargs -P', find(RATE), find(RATE, 'xargs -P'), 'larger'),
     find(START) && limit(START, samplesOf(START), DEFAULT_SETTINGS.waitTimeMs + 100),
@@ -173,7 +205,8 @@ export async function benchJobs(context: BenchContext): Promise<BenchReport> {
   return {
     name: 'jobs',
     setting: [
-      `${hosts} hosts of one machine; ${count} runs of /bin/true, one core each, submitted in one request`,
+      `${hosts} hosts of one machine; ${count} jobs that write one line, one core each, submitted in one request`,
+      ...(slurm ? [`${slurm.version}, without cgroups, accounting or output files`] : []),
       ...code.setting,
     ],
     series: [...series, ...code.series],
