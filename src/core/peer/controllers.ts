@@ -49,10 +49,14 @@ export interface LeaderController {
    * with one slot. If leadership changes, the report is lost and its machine repeats it.
    */
   gathers?(state: ClusterState, end: SlotEnd): boolean;
+  /** The most reports that `gathers` can accept now. The step runs as soon as it has them all. */
+  expectedEnds?(state: ClusterState): number;
 }
 
 /** Changes within this time are handled by one step. */
 const MIN_INTERVAL_MS = 20;
+/** How long the first report that is held back waits for others. A round of replication costs more than a short job. */
+const GATHER_MS = 10;
 /** Delay after commands that did not enter the log. */
 const RETRY_MS = 500;
 
@@ -101,7 +105,9 @@ export function createControllers(
     if (command.type !== 'slot.end') return false;
     const entry = running.find(({ controller }) => controller.gathers?.(ctx.state(), command));
     if (entry === undefined) return false;
+    if (entry.gathered.size === 0) entry.notBefore = Math.max(entry.notBefore, ctx.now() + GATHER_MS);
     entry.gathered.set(command.taskId, command);
+    if (entry.gathered.size >= (entry.controller.expectedEnds?.(ctx.state()) ?? Infinity)) entry.notBefore = ctx.now();
     entry.dueAt = earliest(entry);
     return true;
   }

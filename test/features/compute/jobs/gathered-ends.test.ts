@@ -23,8 +23,8 @@ function lead(bed: Bed) {
     },
     prefetch: () => {},
   });
-  const round = (): string[] => {
-    bed.now += 100;
+  const round = (afterMs = 100): string[] => {
+    bed.now += afterMs;
     controllers.evaluate();
     const commands = log;
     log = [];
@@ -43,6 +43,20 @@ test('one append ends jobs and starts the next on their cores', () => {
   expect([report('a.0'), report('a.1'), report('a.1')]).toEqual([true, true, true]);
   expect(round()).toEqual(['slot.end true', 'slot.end true', 'job.start true', 'job.start true']);
   expect(bed.states('a.1', 'a.2', 'a.3', 'a.4')).toBe('succeeded running running queued');
+});
+
+test('the first end waits briefly for the others, and the last one does not wait', () => {
+  const bed = new Bed([2]);
+  bed.submit('a', { array: '0-9', cpus: 1 });
+  const { round, report } = lead(bed);
+  bed.now += 100;
+  report('a.0');
+  expect(round(9)).toEqual([]);
+  expect(round(1)).toEqual(['slot.end true', 'job.start true']);
+  report('a.1');
+  expect(round(0)).toEqual([]);
+  report('a.2');
+  expect(round(0)).toEqual(['slot.end true', 'slot.end true', 'job.start true', 'job.start true']);
 });
 
 test('no job starts on the core of one whose end is refused', () => {

@@ -44,6 +44,7 @@ export const scheduler: LeaderController = {
   name: 'job-scheduler',
   isActive: (state) => indexOf(state).queued > 0,
   gathers: onlyFreesCapacity,
+  expectedEnds: (state) => indexOf(state).running.size,
   create: () => {
     const memory: BatchMemory = { head: undefined, impossible: new WeakMap() };
     let horizon = 0;
