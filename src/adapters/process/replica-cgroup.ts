@@ -91,7 +91,10 @@ export function createReplicaCgroup(parent: string, name: string, limits: Cgroup
     return undefined;
   }
   const killPaths = [...killers].sort((a, b) => Number(b.mount.v2) - Number(a.mount.v2)).map((m) => m.dir);
-  return { dirs, killPaths, unmet: applyLimits(dirs, limits) };
+  // Looking for a file in a hierarchy that lacks it costs nearly as much as writing it.
+  const dirsOf = (controller: string): string[] =>
+    made.filter(({ mount }) => mount.v2 || mount.controllers.includes(controller)).map((m) => m.dir);
+  return { dirs, killPaths, unmet: applyLimits(dirsOf, limits) };
 }
 
 /**
@@ -157,13 +160,15 @@ export function changeLimits(dirs: readonly string[], limits: CgroupLimits, allC
     if (limits.pins === undefined) writeText(join(dir, 'cpuset.cpus'), allCores);
     else if (!writeText(join(dir, 'cpu.cfs_quota_us'), '-1')) writeText(join(dir, 'cpu.max'), 'max');
   }
-  return applyLimits(dirs, limits);
+  return applyLimits(() => dirs, limits);
 }
 
-function applyLimits(dirs: readonly string[], limits: CgroupLimits): string[] {
+function applyLimits(dirsOf: (controller: string) => readonly string[], limits: CgroupLimits): string[] {
   const unmet: string[] = [];
   const put = (file: string, value: string): boolean =>
-    dirs.some((dir) => existsSync(join(dir, file)) && writeText(join(dir, file), value));
+    dirsOf(file.slice(0, file.indexOf('.'))).some(
+      (dir) => existsSync(join(dir, file)) && writeText(join(dir, file), value),
+    );
   put('pids.max', String(PIDS_MAX));
   if (limits.memoryBytes > 0) {
     const bytes = String(limits.memoryBytes);
