@@ -13,6 +13,7 @@ import { type Comparison, limitTotal, type Series } from './report.ts';
 // The part `reboots` of `library`: what the loss and the return of the library's machine cost until its data is protected again.
 
 const [CUT, RETURN, REBOOT] = ['power cut', 'return', 'reboot'];
+const [SECOND_CUT, SECOND_RETURN] = ['second power cut', 'second return'];
 const STORED = 'after two cuts, two moves back and a reboot, the library is stored';
 const LIBRARY_TASK = 'photos-app';
 const POLL_MS = 1000;
@@ -108,16 +109,19 @@ async function moveTo(library: Library, host: number): Promise<void> {
 export async function measureReboots(library: Library): Promise<void> {
   const { app, meter, libraryBytes } = library;
   const { host } = await app.containerOf('app');
-  const isTested = async () => (await tasksOf(library)).every(({ data }) => data?.verifiedAt);
-  if (libraryBytes <= TESTED_BYTES) await until('the first test restores have ended', LONG_MS, isTested, POLL_MS);
+  // Otherwise the first test restores in the background would fall into an event.
+  for (const { name } of await tasksOf(library))
+    if (name !== LIBRARY_TASK || libraryBytes <= TESTED_BYTES) await app.taskOrg('backup', 'verify', name);
   await moveTo(library, host);
-  await measureEvent(library, CUT, () => cutPower(library, host));
-  await app.upload();
-  await measureEvent(library, RETURN, () => boot(library, host));
-  await moveTo(library, host);
-  await untilCalm(library, await cutPower(library, host));
-  await boot(library, host);
-  await moveTo(library, host);
+  for (const [cut, back] of [
+    [CUT, RETURN],
+    [SECOND_CUT, SECOND_RETURN],
+  ] as const) {
+    await measureEvent(library, cut, () => cutPower(library, host));
+    await app.upload();
+    await measureEvent(library, back, () => boot(library, host));
+    await moveTo(library, host);
+  }
   await measureEvent(library, REBOOT, () => reboot(library, host));
   meter.record(STORED, 'times', (await meter.storedBytes()) / libraryBytes);
 }
@@ -134,7 +138,7 @@ export function compareReboots(small: Size | undefined, large: Size): Comparison
   const allowed = ALLOWED_STORED.times + ALLOWED_STORED.otherBytes / large.sizeBytes;
   const stored = limitTotal(`${STORED}, ${sizeName(large)}`, figureOf(large, STORED), allowed);
   if (small === undefined) return [stored];
-  const ratios = [REBOOT, CUT, RETURN]
+  const ratios = [REBOOT, CUT, RETURN, SECOND_CUT, SECOND_RETURN]
     .flatMap((event) => [`${event}: read`, `${event}: sent`])
     .map((metric) => {
       const floored = (size: Size): number => Math.max(figureOf(size, metric), FLOOR.sentMb);

@@ -39,6 +39,8 @@ describe.skipIf(lacks('volumes'))('a large replicated volume', () => {
     cluster = await TestCluster.start(3, 0, { TASKORG_MEMBERSHIP_AGENT_DOWN: '15s' });
     db = await new Counter(cluster, 'db').run();
     await db.cli('backup', 'policy', 'db', '--every', '1h');
+    // The backup after the start must not overlap the writing of the library, since it began as that of a small volume.
+    await db.cli('backup', 'now', 'db');
   });
   afterAll(() => cluster.dispose());
 
