@@ -8,6 +8,7 @@ import { bootId } from '#adapters/process/proc-fs.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { Range } from '../core/messages.ts';
+import { writeChangedBlocks } from './changed-blocks.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { copyDir, DamagedCopy, damageOf } from './copy-layout.ts';
 import { DamageWatch } from './damage-watch.ts';
@@ -73,6 +74,8 @@ export class MountedVolume {
   /** Why its own copy completes no more flushes. */
   #failure: Error | undefined;
   #repairLoggedAt = Number.NEGATIVE_INFINITY;
+  /** e2fsck is replaying the journal. */
+  #isChecking = false;
   #adoptedAt: number | undefined;
   #traffic = { bytes: 0, flushes: 0, isBulk: false };
 
@@ -198,7 +201,17 @@ export class MountedVolume {
   #serve(runner: PrimaryRunner): void {
     this.#aborted.signal.throwIfAborted();
     this.#device = new FuseDevice(this.#holder as FuseHolder, {
-      ...inWholeBlocks(runner),
+      ...inWholeBlocks({
+        read: (into, offset) => runner.read(into, offset),
+        write: (write, done) => {
+          const { data } = write;
+          if (!this.#isChecking || data === undefined) return runner.write(write, done);
+          writeChangedBlocks(runner, { ...write, data }).then(
+            () => done(),
+            () => done(true),
+          );
+        },
+      }),
       flush: (done) => runner.flush(done),
       onEnd: () => {
         this.#released.resolve();
@@ -226,7 +239,11 @@ export class MountedVolume {
         const wanted = ext4.wantedBytes(limit, dataDir);
         const tools = offlineTools(runner, device, copyDir(dataDir, this.id), onUndo);
         if (mode === 'create') await ext4.format(device, wanted);
-        else await tools.check();
+        else {
+          this.#isChecking = true;
+          await tools.check();
+          this.#isChecking = false;
+        }
         let usage = await ext4.usageOf(device);
         if (ext4.shouldGrow(usage, limit, wanted) && !ext4.canGrowMounted()) {
           await tools.grow(wanted);
