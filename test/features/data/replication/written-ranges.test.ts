@@ -41,17 +41,20 @@ describe('a replay of the journal', () => {
     expect(ask(volume, period).written).toEqual([]);
   });
 
-  it.each([[[0]], [[3]], [[1, 2]], [[0, 2, 3]]])('writes the blocks %j, which differ, to every copy', async (blocks) => {
-    const volume = await startVolume();
-    const data = Buffer.from(volume.data);
-    for (const block of blocks) data.write('another content', block * BLOCK);
-    const { counts } = volume.state();
-    const before = counts.writtenBytes;
-    await writeChangedBlocks(volume.runner(), { offset: 0, length: data.length, data });
-    await volume.checkpoint();
-    expect(counts.writtenBytes - before).toBe(blocks.length * BLOCK);
-    expect([volume.holds(A, data), volume.holds(B, data)]).toEqual([true, true]);
-  });
+  it.each([[[0]], [[3]], [[1, 2]], [[0, 2, 3]]])(
+    'writes the blocks %j, which differ, to every copy',
+    async (blocks) => {
+      const volume = await startVolume();
+      const data = Buffer.from(volume.data);
+      for (const block of blocks) data.write('another content', block * BLOCK);
+      const { counts } = volume.state();
+      const before = counts.writtenBytes;
+      await writeChangedBlocks(volume.runner(), { offset: 0, length: data.length, data });
+      await volume.checkpoint();
+      expect(counts.writtenBytes - before).toBe(blocks.length * BLOCK);
+      expect([volume.holds(A, data), volume.holds(B, data)]).toEqual([true, true]);
+    },
+  );
 
   it('writes a block that has the wanted bytes under another checksum', async () => {
     const volume = await startVolume();
