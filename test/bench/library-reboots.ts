@@ -21,8 +21,8 @@ const POLL_MS = 1000;
 const QUIET = { ms: 12_000, bytes: 5 * MB };
 /** Larger backups get no test restore in the background. */
 const TESTED_BYTES = 8 * 1024 ** 3;
-/** Two live copies and two backups, and in the same directories the database, the images and the journals. */
-const ALLOWED_STORED = { times: 4, otherBytes: 750 * MB };
+/** Two live copies and two backups with their checksums and indexes. The same directories hold the database, the images and the journals. */
+const ALLOWED_STORED = { times: 4.1, otherBytes: 750 * MB };
 const NEW_BOOT_ID = `cat /proc/sys/kernel/random/uuid >/run/boot-id
   mount --bind /run/boot-id /proc/sys/kernel/random/boot_id`;
 

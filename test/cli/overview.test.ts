@@ -62,6 +62,17 @@ it('status counts history that is out of reach as at risk, and does not suggest 
   ]);
 });
 
+it.each([
+  [2, 'a drained machine takes no copies: task-org node undrain b'],
+  [3, 'task-org backup ls db'],
+])('status blames a drain for missing copies only if the %i other machines are too few', (count, next) => {
+  const others = Array.from({ length: count }, (_, i) => ({ name: `n${i}`, status: 'alive' }));
+  const nodes = [...others, { name: 'b', status: 'alive', availability: 'drain' }] as NodeView[];
+  const cluster = { quorum: { ok: true }, conflicts: [], unaccounted: [] } as unknown as ClusterView;
+  const items = [task({ data: { ...data, copies: 1 } })];
+  expect(statusOf(cluster, nodes, { items } as TaskList).problems).toMatchObject([{ kind: 'data', next }]);
+});
+
 it('status names an image that one machine has, and how to copy it', () => {
   const { problems } = status(true, 'alive', [], { soleImages: [{ image: 'shop:3', node: 'b', tasks: ['web'] }] });
   expect(problems).toMatchObject([{ kind: 'image', name: 'shop:3', next: 'task-org image push shop:3 NODE' }]);

@@ -120,6 +120,16 @@ function missingImageProblems(tasks: readonly TaskView[]): Problem[] {
   });
 }
 
+/** Undefined unless the task's copies are missing for want of a machine that may take them. */
+function stepToMoreMachines(nodes: readonly NodeView[], { data }: TaskView): string | undefined {
+  if (nodes.length === 1) return 'join another machine: task-org token';
+  const machines = nodes.filter(({ role, status }) => role !== 'witness' && status !== 'left');
+  const drained = machines.filter(({ availability }) => availability === 'drain');
+  const usable = drained.find(({ status }) => status === 'alive');
+  if (usable === undefined || machines.length - drained.length > (data?.copiesWanted ?? 0)) return undefined;
+  return `a drained machine takes no copies: task-org node undrain ${usable.name}`;
+}
+
 /** Most urgent first. Leave out `capacity` without a quorum, since it is then out of date. */
 export function problemsOf(
   cluster: ConsensusView & Pick<TaskList, 'tieBreaker'>,
@@ -134,7 +144,7 @@ export function problemsOf(
   const risks = items.flatMap((task): Problem[] => {
     const [risk, causedBy] = [dataRiskOf(task), causeOfRisk(task, away, catchingUp)];
     if (risk === undefined) return [];
-    const next = risk.missingCopies && nodes.length === 1 ? 'join another machine: task-org token' : risk.next;
+    const next = (risk.missingCopies && stepToMoreMachines(nodes, task)) || risk.next;
     return [{ kind: 'data', name: task.name, problem: risk.problem, next, ...(causedBy && { causedBy }) }];
   });
   const all: Problem[] = [

@@ -22,7 +22,7 @@ describe("a slot's replication", () => {
     [{ inSync: [N1], status: { copies: [copyStatus(N2, { state: 'streaming' })] } }, 'catching up 1/2 (n2 99%)', ''],
     [{ inSync: [N1], status: { copies: [copyStatus(N2, { totalBytes: 0 })] } }, 'catching up 1/2 (n2 0%)', ''],
     [{ inSync: [N1], status: { copies: [refused] } }, 'degraded 1/2', 'n2: connection refused'],
-    [{ inSync: [N1] }, 'degraded 1/2', 'no resync has been reported yet'],
+    [{ inSync: [N1] }, 'degraded 1/2', 'no spare machine has begun a copy yet'],
     [
       { inSync: [N1], dead: [N2, N3], status: { copies: [copyStatus(N2)] } },
       'degraded 1/2',
@@ -65,6 +65,14 @@ describe("a slot's replication", () => {
     Object.assign(cluster.facts.get(N2) ?? {}, { faults });
     expect(cluster.taskView().slots[0]?.replication?.reason).toBe(
       'n2: its disk is full; no spare machine can hold a copy',
+    );
+  });
+
+  it('says that the spare machine is drained', () => {
+    const cluster = replicatedCluster({ inSync: [N1], dead: [N3] });
+    Object.assign(cluster.state.peers.get(N2) ?? {}, { availability: 'drain' });
+    expect(cluster.taskView().slots[0]?.replication?.reason).toBe(
+      'n2: it is drained; no spare machine can hold a copy',
     );
   });
 

@@ -125,11 +125,15 @@ function whyDegraded(
   );
   if (attempts.length > 0) return [...lost, ...attempts].join('; ');
   const spares = [...state.peers.values()].filter(
-    ({ nodeId, availability }) =>
-      availability === 'active' && isAlive(nodeId) && canReplicate(nodeId) && !volume.inSync.includes(nodeId),
+    ({ nodeId }) => isAlive(nodeId) && canReplicate(nodeId) && !volume.inSync.includes(nodeId),
   );
-  const faults = spares.flatMap(({ nodeId }) => (diskFault(nodeId) ? [`${name(nodeId)}: ${diskFault(nodeId)}`] : []));
+  const faults = spares.flatMap(({ nodeId, availability }) => {
+    const fault = availability === 'active' ? diskFault(nodeId) : 'it is drained';
+    return fault ? [`${name(nodeId)}: ${fault}`] : [];
+  });
   const next =
-    spares.length > faults.length ? wait || 'no resync has been reported yet' : 'no spare machine can hold a copy';
+    spares.length > faults.length
+      ? wait || 'no spare machine has begun a copy yet'
+      : 'no spare machine can hold a copy';
   return [...lost, ...faults.slice(0, 3), next].join('; ');
 }
