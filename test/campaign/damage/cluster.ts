@@ -109,14 +109,22 @@ export class Cluster {
     await this.#untilClient('can be read without an error', () => this.client.readWholeAt >= since);
   }
 
+  #command(host: number, ...args: string[]): ReturnType<typeof runCommand> {
+    const program = [process.execPath, join(dirname(peerProgram()), 'task-org.js')];
+    return runCommand([...program, '--data-dir', peerDataDir(this.site.lab, host), ...args], { timeoutMs: WAIT_MS });
+  }
+
+  async backUp(): Promise<void> {
+    const { primary } = await this.roles();
+    await this.until('a backup succeeds', async () => (await this.#command(primary, 'backup', 'now', TASK)).code === 0);
+  }
+
   /** Repeats `volume verify` until it passes with the same two copies in sync before and after. Returns what it said each time. */
   async untilVerified(): Promise<string[]> {
     const said: string[] = [];
     await this.until('volume verify passes', async () => {
       const before = await this.roles();
-      const program = [process.execPath, join(dirname(peerProgram()), 'task-org.js')];
-      const args = ['--data-dir', peerDataDir(this.site.lab, before.primary), 'volume', 'verify', TASK];
-      const { code, stdout, stderr } = await runCommand([...program, ...args], { timeoutMs: WAIT_MS });
+      const { code, stdout, stderr } = await this.#command(before.primary, 'volume', 'verify', TASK);
       said.push((code === 0 ? stdout : stdout + stderr).trim().replaceAll('\n', ' '));
       if (code !== 0) throw new Error(said.at(-1));
       return JSON.stringify(await this.roles()) === JSON.stringify(before);

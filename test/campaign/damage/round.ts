@@ -81,6 +81,8 @@ export class RoundPlayer {
     if (!isBothCut || !hitsLastWrites) return;
     cluster.client.pause = 'requested';
     await cluster.until('the volume is flushed', () => cluster.client.pause === 'flushed');
+    // A routine backup of changed data would write its stamp into the volume during the pause.
+    await cluster.backUp();
     await delay(BOTH_CUT.quietMs);
   }
 
