@@ -28,6 +28,7 @@ import { secretsCore } from './applications/secrets/core.ts';
 import { jobFilesCore } from './compute/job-files/core.ts';
 import { jobsCore } from './compute/jobs/core.ts';
 import { chainsCore } from './compute/chains/core.ts';
+import { stackCopiesCore } from './applications/stack-copies/core.ts';
 import { stackUpdatesCore } from './applications/stack-updates/core.ts';
 import { strategiesCore } from './compute/strategies/core.ts';
 import { trashCore } from './data/trash/core.ts';
@@ -69,4 +70,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   gitCore,
   trashCore,
   deletedHoldersCore,
+  stackCopiesCore,
 ];

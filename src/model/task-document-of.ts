@@ -34,6 +34,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     oneOff: _oneOff,
     volumesOnly: _volumesOnly,
     managed: _managed,
+    copyOf: _copyOf,
     ...same
   } = withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;

@@ -75,6 +75,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   devices: (subject) => subject.spec.devices.length > 0 && hostAccess(subject),
   socketView: () => "it shows other tasks through the engine's socket",
   privileged: hostAccess, pid: hostAccess, ipc: hostAccess, uts: hostAccess, usernsMode: hostAccess, cgroup: hostAccess,
+  copyOf: () => 'only task-org try makes copies',
   // `checkSpecs` checks it first.
   stack: free,
   // A sealed value opens only in the stack that it was sealed for.

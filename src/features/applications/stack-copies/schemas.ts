@@ -1,0 +1,75 @@
+import { type Static, Type } from 'typebox';
+import { Closed } from '#model/record-schemas.ts';
+import { COPY_LIMITS, CheckRequest, CheckResult, CheckSchedule, Purpose } from './model.ts';
+
+// The bodies and answers of the routes in service/routes.ts.
+
+const Time = Type.Number({ description: 'epoch ms' });
+const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
+const optionalTimeout = Type.Partial(Type.Pick(CheckRequest, ['waitTimeoutMs'])).properties;
+
+/** `POST /stacks/:name/copies`, which answers with a `CopyView` once the copy is recorded. */
+export const CopyRequest = Closed({
+  ...Type.Omit(CheckRequest, ['waitTimeoutMs']).properties,
+  lifetimeMs: Type.Optional(
+    Type.Integer({ minimum: 1000, maximum: COPY_LIMITS.lifetimeMs, description: 'it ends after this time' }),
+  ),
+  publish: Type.Optional(
+    Type.Array(Closed({ service: Type.String({ maxLength: 63 }), port: Port }), {
+      maxItems: COPY_LIMITS.ports,
+      description: 'further ports of its containers to open',
+    }),
+  ),
+});
+export type CopyRequest = Static<typeof CopyRequest>;
+
+/** `GET /copies/:name`, and an item of `GET /copies`. `DELETE /copies/:name` ends a copy. */
+export const CopyView = Type.Object({
+  name: Type.String({ description: 'its own stack name' }),
+  stack: Type.String({ description: 'the real stack' }),
+  purpose: Purpose,
+  node: Type.String({ description: "its machine's name" }),
+  state: Type.Enum(['starting', 'healthy', 'failed']),
+  problem: Type.String({ description: 'what it waits for, or what has failed' }),
+  createdAt: Time,
+  expiresAt: Time,
+  backups: Type.Array(
+    Type.Object({ set: Type.String(), id: Type.String(), at: Time, target: Type.Optional(Type.String()) }),
+  ),
+  ports: Type.Array(
+    Type.Object({
+      service: Type.String(),
+      container: Port,
+      host: Port,
+      address: Type.String({ description: "its machine's address. Every other machine has the port too" }),
+      isLocal: Type.Boolean({ description: 'it answers only at 127.0.0.1 of each machine' }),
+    }),
+  ),
+  notes: Type.Array(Type.String(), { description: 'how it differs from the real stack' }),
+});
+export type CopyView = Static<typeof CopyView>;
+
+/** `POST /stacks/:name/checks`, which answers with a `ChecksView`. `DELETE` there cancels the check. */
+export const CheckBody = Closed({ ...CheckRequest.properties, ...optionalTimeout });
+export type CheckBody = Static<typeof CheckBody>;
+
+/** `PUT /stacks/:name/checks/schedule`. `DELETE` there removes the schedule. */
+export const ScheduleBody = Closed({
+  ...Type.Partial(Type.Omit(CheckSchedule, ['nextAt'])).properties,
+  cron: CheckSchedule.properties.cron,
+});
+export type ScheduleBody = Static<typeof ScheduleBody>;
+
+/** `GET /stacks/:name/checks`. */
+export const ChecksView = Type.Object({
+  stack: Type.String(),
+  items: Type.Array(CheckResult, { description: 'newest first' }),
+  passed: Type.Optional(Type.Object(CheckResult.properties, { description: 'the last pass with the newest backups' })),
+  pending: Type.Optional(Type.Object({ id: Type.Number(), progress: Type.String() })),
+  schedule: Type.Optional(CheckSchedule),
+});
+export type ChecksView = Static<typeof ChecksView>;
+
+/** `GET /stacks/:name/checks/logs`. */
+export const FailureLogView = Type.Object({ at: Time, purpose: Purpose, text: Type.String() });
+export type FailureLogView = Static<typeof FailureLogView>;
