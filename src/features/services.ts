@@ -139,7 +139,12 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       needs: () => exportNeeds(driver.peer.state(), ctx.dataKeys),
     }),
     createComposeService(ctx, mounts.transfers),
-    createStackUpdateService(ctx, images.operations, mounts.transfers),
+    createStackUpdateService(ctx, images.operations, mounts.transfers, async () => ({
+      outcome: 'not-tried',
+      at: Date.now(),
+      reason: 'this machine cannot start copies',
+      notes: [],
+    })),
     createGitService(ctx, mounts.transfers, STACK_LOOKUPS),
     mounts,
     network,

@@ -14,8 +14,10 @@ import { activeUpdates, earlierSpecs, editedSpecs, stackUpdates, updateSchedules
 import { updateOperations } from './core/operations.ts';
 
 export { beginEdit } from './core/commands.ts';
+export { isHealthy, problemOf, reportOf } from './core/health.ts';
 export { pauseWarnings } from './core/pause-warnings.ts';
-export { isStopped, pausedUpdate } from './core/plan.ts';
+export { isStopped, pausedUpdate, servicesOf } from './core/plan.ts';
+export { dataElsewhere, isTunnel } from './core/reach.ts';
 export { adviseAfter, describeCommit, describeUpdate } from './core/text.ts';
 
 export const stackUpdatesCore: FeatureCore = {

@@ -9,8 +9,10 @@ import { activeUpdates, changedTasks, hasWork, stackUpdates } from './model.ts';
 import { editRoutes } from './service/edit-routes.ts';
 import { updateRoutes } from './service/routes.ts';
 import { describeUpdate } from './core/text.ts';
+import type { TryUpdate } from './service/trial.ts';
 import { createVolumeCheck } from './service/volume-check.ts';
 
+export type { TryUpdate } from './service/trial.ts';
 export { whyWaiting } from './service/waiting.ts';
 
 const POLL_MS = 250;
@@ -19,6 +21,7 @@ export function createStackUpdateService(
   ctx: FeatureContext,
   images: ImageService['operations'],
   transfers: VolumeTransfers,
+  tryUpdate: TryUpdate,
 ): FeatureService {
   const { peer } = ctx.driver;
   const closing = new AbortController();
@@ -36,7 +39,9 @@ export function createStackUpdateService(
       if (busy.has(stack) || !hasWork(update)) continue;
       busy.add(stack);
       void import('./service/runner.ts')
-        .then(({ carryOut }) => carryOut({ api, images, checkVolumes: volumes.check, stack, update, signal }))
+        .then(({ carryOut }) =>
+          carryOut({ api, images, checkVolumes: volumes.check, tryUpdate, stack, update, signal }),
+        )
         .catch((error: unknown) => ctx.log.warn({ stack, error: String(error) }, 'a step of an update is repeated'))
         .finally(() => busy.delete(stack));
     }

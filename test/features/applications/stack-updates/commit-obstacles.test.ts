@@ -58,6 +58,7 @@ function master(version = 14) {
       api,
       images,
       checkVolumes: async () => undefined,
+      tryUpdate: vi.fn(),
       stack: 'shop',
       update: some(s.active()),
       signal,

@@ -231,6 +231,7 @@ export class World {
       api: this.api(master),
       images,
       checkVolumes: async () => this.volumeProblem,
+      tryUpdate: () => Promise.reject(new Error('no trial was requested')),
       stack: 'shop',
       update,
       signal,

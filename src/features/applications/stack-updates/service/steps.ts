@@ -36,6 +36,7 @@ import {
 } from '../core/plan.ts';
 import { dataElsewhere, isTunnel } from '../core/reach.ts';
 import { activeUpdates, type Edit, endedUpdates, fitted, isAt, RETRIES_VERSION, type Update } from '../model.ts';
+import type { TryUpdate } from './trial.ts';
 import { takeTurn } from './turns.ts';
 import type { CheckVolumes } from './volume-check.ts';
 import { reportsOf, whyWaiting } from './waiting.ts';
@@ -46,6 +47,7 @@ export interface Work {
   readonly api: ApiContext;
   readonly images: ImageService['operations'];
   readonly checkVolumes: CheckVolumes;
+  readonly tryUpdate: TryUpdate;
   readonly stack: string;
   readonly update: Update;
   readonly signal: AbortSignal;
