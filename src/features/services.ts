@@ -9,6 +9,7 @@ import { createCapacityService } from './cluster/capacity/service.ts';
 import { createCodeService } from './compute/code-runs/service.ts';
 import { createChainService } from './compute/chains/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
+import { createCopyDataService } from './applications/stack-copies/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './compute/strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createDiskService } from './data/disk-space/service.ts';
@@ -100,6 +101,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     { isStackData, movedVolumes },
   );
   const replication = createReplicationService(ctx, volumes, backup);
+  const offsite = createOffsiteService(ctx, blobs);
+  const copyData = createCopyDataService(ctx, blobs, offsite.reader);
   const mounts = createMountService(
     ctx,
     blobs,
@@ -146,6 +149,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       notes: [],
     })),
     createGitService(ctx, mounts.transfers, STACK_LOOKUPS),
+    copyData,
     mounts,
     network,
     createReachabilityService(ctx),
@@ -169,7 +173,6 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
-  const offsite = createOffsiteService(ctx, blobs);
   all.push(jobFiles, offsite, createFileService(ctx, blobs, offsite.reader, backup), createLiveRestoreService(blobs));
   all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers), createUpgradeService(ctx, blobs));
   all.push(

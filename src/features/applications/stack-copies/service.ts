@@ -1,0 +1,1 @@
+export { type CopyDataService, createCopyDataService } from './machine/service.ts';
