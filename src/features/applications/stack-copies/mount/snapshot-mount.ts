@@ -1,0 +1,1 @@
+export { mountOverlay, unmountBelow } from './overlay.ts';
