@@ -155,6 +155,7 @@ export const TaskView = Type.Object({
   mode: Type.Optional(Type.String({ description: 'global: one replica on every machine' })),
   group: Type.Optional(Type.String({ description: 'the task whose machine and volumes it shares' })),
   stack: Type.Optional(Type.String({ description: 'the stack that it belongs to' })),
+  copyOf: Type.Optional(Type.String({ description: 'its stack is a temporary copy of this stack' })),
   job: Type.String({ description: 'empty: of none' }),
   labels: Type.Record(Type.String(), Type.String()),
   endpoints: Type.Optional(

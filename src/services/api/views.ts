@@ -295,6 +295,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     endpoints: stableEndpoints(task.spec),
     ...(task.spec.domains && { domains: task.spec.domains.map(domainKey) }),
     ...(task.spec.managed && { managed: true }),
+    ...(task.spec.copyOf && { copyOf: task.spec.copyOf.stack }),
     ...(task.spec.mode && { mode: task.spec.mode }),
     ...(task.spec.group !== undefined && { group: task.spec.group }),
     ...(task.spec.stack !== undefined && { stack: task.spec.stack }),
