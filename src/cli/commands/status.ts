@@ -12,6 +12,7 @@ import {
   problemLines,
   problemsOf,
   problemsShown,
+  realTasks,
 } from '#features/monitoring/status/text.ts';
 import { shortLines, shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
@@ -21,6 +22,8 @@ import { type Listing, print } from '#terminal/output.ts';
 import { cutToWidth } from '#terminal/table.ts';
 import { inSeconds, listStackTimes, type StackTime, stackTimes } from './task/stack-times.ts';
 import type { OperationView } from '#model/operations.ts';
+import type { RunningCopy, StackCheckView } from '#model/copy-views.ts';
+import { formatAge, formatDuration } from '#model/human-units.ts';
 
 interface Status {
   /** What runs and what waits. Absent if nothing does. */
@@ -29,6 +32,10 @@ interface Status {
   readonly reboot?: string;
   /** One line for each stack whose images are being updated. */
   readonly updates?: readonly string[];
+  /** The temporary copies of stacks. Their tasks are counted nowhere else. */
+  readonly copies?: readonly RunningCopy[];
+  /** When each stack that has had a check, or has a schedule, last started from its backups. */
+  readonly checks?: readonly StackCheckView[];
   /** Tasks for which a check found a newer image. Absent if there are none. */
   readonly outdated?: readonly string[];
   /** The stacks that have a task which waits for its turn to start, with the time until they are ready. */
@@ -52,6 +59,7 @@ interface Status {
 /** Stacks that one line names. */
 const MAX_STACKS = 3;
 const MAX_OPERATIONS = 3;
+const MAX_CHECKS = 5;
 
 function countEach(words: readonly string[]): Record<string, number> {
   const counts: Record<string, number> = {};
@@ -112,6 +120,29 @@ function operationLines({ operations, updates = [], reboot }: Status): string[] 
   return shown.map((line, i) => (i < MAX_OPERATIONS ? line : titleOf('') + line));
 }
 
+function describeCheck({ stack, passedAt, last }: StackCheckView, now: number): string {
+  const passed = passedAt === undefined ? undefined : `started from its backups ${formatAge(now - passedAt)} ago`;
+  if (last === undefined || last.outcome === 'passed') return `${stack}: ${passed ?? 'scheduled, but not checked yet'}`;
+  const outcome = `${last.outcome === 'failed' ? 'FAILED' : 'could not be tried'} ${formatAge(now - last.at)} ago`;
+  return `${stack}: ${outcome}; ${passed ? `last ${passed}` : 'no check has passed yet'}`;
+}
+
+/** The checks that need attention come first, and then those whose last pass is oldest. */
+export function copyLines({ checks = [], copies = [] }: Status, now: number): string[] {
+  const rank = ({ last, passedAt = 0 }: StackCheckView): number => (last && last.outcome !== 'passed' ? -1 : passedAt);
+  const checked = checks.toSorted((a, b) => rank(a) - rank(b)).map((check) => describeCheck(check, now));
+  const running = copies.map(({ name, stack, node, expiresAt }) => {
+    const minutes = Math.max(1, Math.ceil((expiresAt - now) / 60_000));
+    return `${name} of ${stack}, on ${node}, ends within ${formatDuration(minutes * 60_000)}`;
+  });
+  const titled = (title: string, lines: readonly string[]): string[] =>
+    lines.map((line, i) => `${(i === 0 ? title : '').padEnd(10)}${line}`);
+  return [
+    ...titled('Checks', shortLines(checked, MAX_CHECKS, ': task-org status --format json')),
+    ...titled('Copies', shortLines(running, MAX_STACKS, ': task-org try')),
+  ];
+}
+
 export function statusOf(
   cluster: ClusterView,
   nodes: readonly NodeView[],
@@ -119,7 +150,8 @@ export function statusOf(
   found?: CapacityView,
 ): Status {
   const capacity = cluster.quorum.ok ? found : undefined;
-  const { items, rebootProgress } = tasks;
+  const { rebootProgress } = tasks;
+  const items = realTasks(tasks.items);
   const atRisk = items.filter((task) => dataRiskOf(task)?.isSafe === false).length;
   const onHostPaths = items.filter(({ hostPaths }) => hostPaths !== undefined).length;
   const outdated = items.flatMap(({ name, newerImage }) => (newerImage ? name : []));
@@ -137,7 +169,9 @@ export function statusOf(
     ...(tasks.updateProgress && { updates: tasks.updateProgress }),
     ...(rebootProgress !== undefined && { reboot: rebootProgress }),
     ...(outdated.length > 0 && { outdated }),
-    ...startsOf(tasks),
+    ...(tasks.stackCopies && { copies: tasks.stackCopies }),
+    ...(tasks.stackChecks && { checks: tasks.stackChecks }),
+    ...startsOf({ ...tasks, items }),
     ...(capacity && { capacity }),
     problems: problemsOf(cluster, nodes, tasks, capacity),
   };
@@ -172,6 +206,7 @@ function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void 
     print(
       `          not counted: host paths of ${onHostPaths} ${onHostPaths === 1 ? 'task' : 'tasks'}, which are in no backup`,
     );
+  for (const line of copyLines(status, Date.now())) print(cutToWidth(escapeLine(line), width));
   print('');
   const shown = problemsShown(problems);
   for (const { kind, title, problem, next, effect, severity } of shown) {

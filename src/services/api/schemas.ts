@@ -7,6 +7,7 @@ import { CertificateProblem } from '#model/task-domains.ts';
 import { Nullable, OnlyCopiesView, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
 import { OperationView } from '#model/operations.ts';
 import { TieBreakerView } from '#model/tie-breaker.ts';
+import { CopyOfField, RunningCopy, StackCheckView } from '#model/copy-views.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
 
@@ -155,7 +156,7 @@ export const TaskView = Type.Object({
   mode: Type.Optional(Type.String({ description: 'global: one replica on every machine' })),
   group: Type.Optional(Type.String({ description: 'the task whose machine and volumes it shares' })),
   stack: Type.Optional(Type.String({ description: 'the stack that it belongs to' })),
-  copyOf: Type.Optional(Type.String({ description: 'its stack is a temporary copy of this stack' })),
+  copyOf: CopyOfField,
   job: Type.String({ description: 'empty: of none' }),
   labels: Type.Record(Type.String(), Type.String()),
   endpoints: Type.Optional(
@@ -219,6 +220,12 @@ const PROBLEM_FIELDS = {
     Type.Array(Type.String(), { description: 'of each stack whose images are being updated' }),
   ),
   pausedUpdates: Type.Optional(Type.Array(Type.Object({ stack: Type.String(), problem: Type.String() }))),
+  stackCopies: Type.Optional(
+    Type.Array(RunningCopy, { description: 'the temporary copies; absent if there are none' }),
+  ),
+  stackChecks: Type.Optional(
+    Type.Array(StackCheckView, { description: 'of the stacks that have a check or a schedule' }),
+  ),
   gitProblems: Type.Optional(
     Type.Array(Type.Object({ name: Type.String(), problem: Type.String(), next: Type.String() }), {
       description: 'the stacks and repositories whose commits need a person; absent if there are none',

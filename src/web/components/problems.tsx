@@ -23,6 +23,7 @@ const SUBJECTS: Record<Problem['kind'], [title: string, route: (name: string) =>
   offsite: ['Off-site copy', () => ['offsite']],
   domain: ['Domain', () => ['domains']],
   update: ['Update of', (name) => ['stacks', name]],
+  check: ['Check of', (name) => ['stacks', name]],
   git: ['Git:', () => ['stacks']],
   capacity: ['Not enough room', () => ['machines']],
 };

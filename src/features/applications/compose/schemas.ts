@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { Closed, ReplacementId, Str } from '#model/record-schemas.ts';
 import { SecretName } from '#model/task-secrets.ts';
 import { PortSpec } from '#model/task-spec.ts';
+import { CopyOfField } from '#model/copy-views.ts';
 import { EndsHistory, MissingGrants, TaskView } from '#services/api/schemas.ts';
 import { SpacePlan } from '#services/api/schemas-data.ts';
 import { StartAdopted } from './core/adoption.ts';
@@ -166,6 +167,7 @@ export const StackView = Type.Object({
   revision: Type.Number(),
   updatedAt: Type.Number({ description: 'epoch ms' }),
   source: Type.String(),
+  copyOf: CopyOfField,
 });
 export type StackView = Static<typeof StackView>;
 

@@ -15,6 +15,7 @@ import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 import { ORIGINAL_FAULTS } from '#model/machine-faults.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TieBreakerView } from '#model/tie-breaker.ts';
+import type { StackCheckView } from '#model/copy-views.ts';
 import { digestOf } from '#core/state/stable.ts';
 
 export const alert = (type: Alert['type'], subject: string, message: string, id = subject): Alert => ({
@@ -140,6 +141,16 @@ export const tieBreakerAlerts = (view: TieBreakerView | undefined): Alert[] =>
   view?.state === 'failing'
     ? [alert('tie-breaker.failing', 'cluster', `${view.message}; ${view.next}`, digestOf(view.location))]
     : [];
+
+/** An open alert of a failure stays while checks cannot be tried, even after the failure has left the stack's history. */
+export const checkAlerts = ({ stack, problems, last }: StackCheckView, open: readonly Alert[]): Alert[] => {
+  const alerts = problems.map(({ kind, problem, next }) => {
+    const text = `stack ${stack}: ${problem}`.slice(0, WEBHOOK_LIMITS.messageLength - next.length - 8);
+    return alert(`check.${kind}`, stack, `${text}. Next: ${next}`);
+  });
+  if (last?.outcome !== 'not-tried' || problems.some(({ kind }) => kind === 'failed')) return alerts;
+  return [...alerts, ...open.filter(({ type, subject }) => type === 'check.failed' && subject === stack)];
+};
 
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
   problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];

@@ -26,4 +26,6 @@ export const ALERT_TYPES = [
   'git.held',
   'git.failing',
   'backup.rewritten',
+  'check.failed',
+  'check.not-tried',
 ] as const;

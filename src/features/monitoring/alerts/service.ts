@@ -14,6 +14,7 @@ import {
   branchAlerts,
   capacityAlert,
   certificateAlert,
+  checkAlerts,
   faultAlerts,
   machineAlerts,
   newerImageAlerts,
@@ -34,6 +35,7 @@ import { openTarget } from './send.ts';
 import { serverOfUrl } from '#model/dependencies.ts';
 import { gitAlerts, isBeingUpdated, updateAlerts } from './update-alerts.ts';
 import { FAULTS_VERSION } from '#model/machine-faults.ts';
+import { isCopy } from '#model/task-copy.ts';
 
 const CHECK_MS = 2000;
 /** Asking for the state of backups costs a request to each machine. */
@@ -64,7 +66,8 @@ export function createWebhookService(ctx: FeatureContext, capacity: () => Promis
       if (clusterSupports(peer.state(), NEEDS_VERSION)) ({ shortfalls } = await capacity());
     }
     const view = look(peer, new Map(), lastBackups, await api.views.ask());
-    const { peers, tasks, dataSets } = peer.state();
+    const { peers, dataSets } = peer.state();
+    const tasks = [...peer.state().tasks.values()].filter(({ spec }) => !isCopy(spec));
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
     const { offsiteProblems = [], certificateProblems = [], rebootProblem, tieBreaker } = api.views.problemFields();
     return [
@@ -77,8 +80,8 @@ export function createWebhookService(ctx: FeatureContext, capacity: () => Promis
       ...tieBreakerAlerts(tieBreaker),
       ...shortfalls.map(capacityAlert),
       ...gitAlerts(peer.state(), clock.wall()),
-      ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
-      ...[...tasks.values()].flatMap((task) => {
+      ...(clusterSupports(peer.state(), FAULTS_VERSION) ? tasks.flatMap(waitingAlerts) : []),
+      ...tasks.flatMap((task) => {
         const shown = viewTask(view, task);
         const own = taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall());
         return [...(isBeingUpdated(peer.state(), task.spec.stack) ? [] : own), ...replicationAlerts(shown)];
@@ -97,14 +100,17 @@ export function createWebhookService(ctx: FeatureContext, capacity: () => Promis
     const hooks = [...stored].filter(([name]) => !pingers.has(name));
     if (hooks.length === 0) return;
     const common = isCaretaker || peer.leader() === peer.self ? await conditions(api) : undefined;
+    const { stackChecks = [] } = (common && api.views.problemFields()) ?? {};
     for (const [name, hook] of hooks) {
+      const open = openAlerts.get(peer.state(), name)?.alerts ?? [];
       const outbox = outboxes.get(name) ?? new Outbox(api, hook);
       outboxes.set(name, outbox);
       const all = common?.concat(
         [...peer.state().dataSets.values()].flatMap((set) => branchAlerts(set, hook.sinceIndex)),
         updateAlerts(peer.state(), hook.sinceIndex, clock.wall()),
         newerImageAlerts(peer.state(), hook.sinceIndex),
-        shortfallsOfLost(openAlerts.get(peer.state(), name)?.alerts ?? [], common),
+        shortfallsOfLost(open, common),
+        stackChecks.flatMap((one) => checkAlerts(one, open)),
       );
       const events = eventsOf(hook);
       void outbox.update(all?.filter(({ type }) => events.includes(type)));

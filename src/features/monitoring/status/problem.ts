@@ -10,6 +10,7 @@ export interface Problem {
     | 'offsite'
     | 'domain'
     | 'update'
+    | 'check'
     | 'capacity'
     | 'git';
   readonly name: string;

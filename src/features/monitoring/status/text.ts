@@ -22,6 +22,9 @@ export { briefState, dataRiskOf, hasData } from './task-risks.ts';
 export const MAX_PROBLEMS = 7;
 export const OUTDATED = 'task-org outdated --status';
 
+/** Leaves out the tasks of temporary copies, whose state says nothing about the cluster's health. */
+export const realTasks = (tasks: readonly TaskView[]): TaskView[] => tasks.filter(({ copyOf }) => copyOf === undefined);
+
 const isQueued = (task: TaskView): boolean => briefState(task) === 'queued';
 
 function clusterProblems(cluster: ConsensusView): Problem[] {
@@ -137,7 +140,8 @@ export function problemsOf(
   tasks: ProblemFields & { readonly items: readonly TaskView[] },
   capacity: CapacityView | undefined,
 ): Problem[] {
-  const { items, offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
+  const items = realTasks(tasks.items);
+  const { offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
   const { tieBreaker } = cluster;
   const away = nodes.filter((node) => isAway(node) && node.role !== 'witness').map(({ name }) => name);
   const catchingUp = [...new Set(items.flatMap((task) => dataRiskOf(task)?.catchingUp ?? []))];
@@ -167,6 +171,9 @@ export function problemsOf(
     ...items.filter((task) => !isQueued(task)).flatMap(taskProblems),
     ...items.filter(isQueued).flatMap(taskProblems),
     ...risks,
+    ...(tasks.stackChecks ?? []).flatMap(({ stack, problems }) =>
+      problems.map(({ problem, next }): Problem => ({ kind: 'check', name: stack, problem, next })),
+    ),
     ...(tasks.gitProblems ?? []).map((one): Problem => ({ kind: 'git', ...one })),
     ...(capacity?.shortfalls ?? []).map(
       ({ problem, remedy }): Problem => ({ kind: 'capacity', name: '', problem, next: remedy }),

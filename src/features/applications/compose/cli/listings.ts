@@ -37,6 +37,8 @@ const REPLICATION: Column<Pick<SlotView, 'replication'>> = {
   value: ({ replication }) => (replication ? summarizeReplication(replication) : ''),
 };
 
+const COPY_OF: Column<StackView> = { title: 'COPY OF', value: ({ copyOf = '' }) => copyOf };
+
 const STATUSES = ['paused', 'restarting', 'removing', 'running', 'dead', 'created', 'exited'];
 /** Docker's status for each state. A replica in any other state has yet to start. */
 const STATUS_OF: Readonly<Record<string, string>> = {
@@ -141,17 +143,19 @@ export function lsCommand(compose: Command): void {
   const command = listOptions(compose.command('ls'))
     .description("list the cluster's projects")
     .option('-a, --all', 'accepted for compatibility: stopped projects are always listed');
-  clientAction(command, async (client, flags: ListOptions) =>
+  clientAction(command, async (client, flags: ListOptions) => {
+    const listing = await client.get<Listing<StackView>>('/v1/stacks');
     printList(
-      await client.get<Listing<StackView>>('/v1/stacks'),
+      listing,
       [
         { title: 'NAME', value: ({ name }) => name },
         { title: 'STATUS', value: ({ status }) => status },
+        ...(listing.items.some(({ copyOf }) => copyOf) ? [COPY_OF] : []),
         { title: 'UPDATED', value: ({ updatedAt }) => age(updatedAt) },
         { title: 'CONFIG FILES', value: ({ source }) => source, width: 80 },
       ],
       ({ name }) => name,
       flags,
-    ),
-  );
+    );
+  });
 }

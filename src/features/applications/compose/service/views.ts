@@ -75,5 +75,15 @@ export function viewStack(look: Look, name: string, stored: readonly TaskRecord[
     .map(([state, all]) => `${state}(${all.length})`)
     .sort()
     .join(', ');
-  return { name, status, revision, updatedAt, source, tasks, ...(oneOffs.length > 0 && { oneOffs }) };
+  const copyOf = tasks[0]?.copyOf;
+  return {
+    name,
+    status,
+    revision,
+    updatedAt,
+    source,
+    ...(copyOf && { copyOf }),
+    tasks,
+    ...(oneOffs.length > 0 && { oneOffs }),
+  };
 }
