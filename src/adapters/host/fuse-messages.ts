@@ -1,4 +1,4 @@
-/** The kernel's FUSE requests that replicated volumes and live folders answer. */
+/** The kernel's FUSE requests that replicated volumes, live folders and mounted snapshots answer. */
 export const OP = {
   lookup: 1,
   forget: 2,
@@ -16,6 +16,8 @@ export const OP = {
   statfs: 17,
   release: 18,
   fsync: 20,
+  getxattr: 22,
+  listxattr: 23,
   flush: 25,
   init: 26,
   opendir: 27,
@@ -26,6 +28,7 @@ export const OP = {
   destroy: 38,
   batchForget: 42,
   fallocate: 43,
+  lseek: 46,
   statx: 52,
 } as const;
 
@@ -40,3 +43,26 @@ export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
         : out.writeUInt32LE(field >>> 0, at);
   return out;
 }
+
+export const ROOT_ID = 1n;
+export const MAX_DATA_BYTES = 1024 * 1024;
+export const MAX_MESSAGE_BYTES = MAX_DATA_BYTES + 4096;
+
+/** Decodes a `fuse_in_header`. */
+export const parseRequest = (message: Buffer) => ({
+  opcode: message.readUInt32LE(4),
+  unique: message.readBigUInt64LE(8),
+  nodeId: message.readBigUInt64LE(16),
+  uid: message.readUInt32LE(24),
+  body: message.subarray(40),
+});
+export type Request = ReturnType<typeof parseRequest>;
+
+/** The thread that made the system call. */
+export const threadOf = (message: Buffer): number => message.readUInt32LE(32);
+
+export const needsReply = ({ opcode }: Request): boolean => opcode !== OP.forget && opcode !== OP.batchForget;
+
+/** Encodes a `fuse_out_header`, followed by the body. */
+export const reply = (unique: bigint, errno: number, ...body: readonly Uint8Array[]): Buffer =>
+  Buffer.concat([struct(16, 16 + body.reduce((sum, { length }) => sum + length, 0), -errno, unique), ...body]);

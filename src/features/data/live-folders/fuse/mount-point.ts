@@ -8,7 +8,7 @@ import { closing, pathOf } from './nodes.ts';
 
 // The directory below a live folder is empty, has mode 0 and is immutable. So while nothing is mounted, not even root can write there.
 
-export const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
+const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
 const libc = koffi.load(null);
 const mount = libc.func('int mount(str, str, str, unsigned long, str)');
 const umount2 = libc.func('int umount2(str, int)');
