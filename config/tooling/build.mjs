@@ -44,6 +44,7 @@ const entries = {
   'view-server': 'src/features/applications/docker-socket/server/main.ts',
   'folder-mounts': 'src/features/data/live-folders/fuse/mount-main.ts',
   'folder-server': 'src/features/data/live-folders/fuse/server-main.ts',
+  'snapshot-server': 'src/features/applications/stack-copies/mount/server-main.ts',
   'volume-server': 'src/features/data/replication/server/main.ts',
   'volume-writeback': 'src/features/data/replication/server/writeback-main.ts',
   'files-worker': 'src/storage/paths/worker.ts',

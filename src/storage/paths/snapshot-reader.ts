@@ -146,6 +146,8 @@ export class PartReader {
   readonly #snapshot: SnapshotReader;
   readonly name: string;
   readonly leaves: readonly ChunkId[];
+  /** Saves a later search from decoding the leaves on its way again. */
+  readonly #firstKeys = new Map<ChunkId, string>();
 
   constructor(snapshot: SnapshotReader, name: string, leaves: readonly ChunkId[]) {
     this.#snapshot = snapshot;
@@ -195,11 +197,18 @@ export class PartReader {
     let low = 0;
     for (let high = key === '' ? 0 : ids.length - 1; low < high; ) {
       const middle = (low + high + 1) >> 1;
-      const [leaf] = await this.#snapshot.leaves(ids.slice(middle, middle + 1));
-      if (keyOf(leaf?.[0]?.path ?? '') < key) low = middle;
+      const id = ids[middle] as ChunkId;
+      if ((this.#firstKeys.get(id) ?? (await this.#firstKeyOf(id))) < key) low = middle;
       else high = middle - 1;
     }
     return low;
+  }
+
+  async #firstKeyOf(id: ChunkId): Promise<string> {
+    const [leaf] = await this.#snapshot.leaves([id]);
+    const key = keyOf(leaf?.[0]?.path ?? '');
+    setNewest(this.#firstKeys, id, key, LEAVES_REMEMBERED);
+    return key;
   }
 }
 

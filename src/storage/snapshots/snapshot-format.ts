@@ -22,7 +22,7 @@ const MAX_BELOW = 8192;
 /** With a hundred children per branch, this allows more files than any disk holds. */
 export const MAX_LEVELS = 8;
 /** Limits on the rows of a leaf, the pieces of a row, and the chunks that a leaf refers to. */
-const MAX_ROWS = 4096;
+export const MAX_ROWS = 4096;
 export const MAX_PIECES = 4096;
 const MAX_CHUNKS = 16_384;
 const MAX_XATTRS = 256;

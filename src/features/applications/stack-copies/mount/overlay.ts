@@ -1,5 +1,8 @@
-import { chmod, chown, mkdir, realpath, rm, stat, symlink, utimes } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { chmod, chown, mkdir, realpath, rename, rm, stat, symlink, utimes } from 'node:fs/promises';
+import { createRequire } from 'node:module';
 import { basename, dirname, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
 import { readMounts } from '#adapters/host/mounts.ts';
 import { tryProgram } from '#adapters/process/run-program.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -9,11 +12,31 @@ import { isWithin } from '#model/host-access.ts';
 
 /**
  * Tried in this order, since older kernels refuse some. With `redirect_dir` and `metacopy`, a rename or a change of owner copies no
- * content. `index` keeps hard links joined after a write. Without `volatile`, an unmount would flush the disk that real tasks use.
+ * content. `index` keeps hard links joined after a write, and `xino` keeps inode numbers stable and distinct.
+ * Without `volatile`, an unmount would flush the disk that real tasks use.
  */
-const FEATURES = [',redirect_dir=on,metacopy=on,index=on,volatile', ',redirect_dir=on,metacopy=on', ''];
+const FEATURES = [',redirect_dir=on,metacopy=on,index=on,xino=on,volatile', ',redirect_dir=on,metacopy=on,xino=on', ''];
 /** The names are relative to the private directory, because a path may contain the commas and colons that separate options. */
 const LAYERS = 'nodev,lowerdir=lower,upperdir=upper,workdir=work';
+const XATTR_BYTES = 64 * 1024;
+
+/** Every call is asynchronous, since `from` may be a share that hangs, or a mount that waits for the agent. */
+async function copyAttributes(from: string, to: string): Promise<void> {
+  const { uid, gid, mode, atimeMs, mtimeMs } = await stat(from);
+  await chown(to, uid, gid);
+  const libc = (createRequire(import.meta.url)('koffi') as typeof import('koffi')).load(null);
+  const call = async (prototype: string, ...args: unknown[]): Promise<number> =>
+    Number(await promisify(libc.func(prototype).async)(...args));
+  const bytes = Buffer.alloc(XATTR_BYTES);
+  const listBytes = await call('long listxattr(str, void *, size_t)', from, bytes, XATTR_BYTES);
+  for (const name of bytes.toString('utf8', 0, Math.max(0, listBytes)).split('\0')) {
+    if (!/^(user\.|system\.posix_acl_)/.test(name)) continue;
+    const length = await call('long getxattr(str, str, void *, size_t)', from, name, bytes, XATTR_BYTES);
+    if (length >= 0) await call('int setxattr(str, str, void *, size_t, int)', to, name, bytes, length, 0);
+  }
+  await chmod(to, mode & 0o7777);
+  await utimes(to, atimeMs / 1000, mtimeMs / 1000);
+}
 
 /** Mounts a writable view of `lower` at the existing directory `target`. Changes are stored in `privateDir`. */
 export async function mountOverlay(lower: string, privateDir: string, target: string): Promise<void> {
@@ -21,12 +44,11 @@ export async function mountOverlay(lower: string, privateDir: string, target: st
   await mkdir(work, { recursive: true, mode: 0o700 });
   await rm(link, { force: true });
   await symlink(resolve(lower), link);
-  const top = await stat(lower);
   // The overlay's top directory has the attributes of the upper one.
-  if ((await mkdir(upper, { recursive: true })) !== undefined) {
-    await chown(upper, top.uid, top.gid);
-    await chmod(upper, top.mode & 0o7777);
-    await utimes(upper, top.atimeMs / 1000, top.mtimeMs / 1000);
+  if (!existsSync(upper)) {
+    await mkdir(`${upper}.new`, { recursive: true });
+    await copyAttributes(lower, `${upper}.new`);
+    await rename(`${upper}.new`, upper);
   }
   let problem = '';
   for (const features of FEATURES) {
