@@ -1,3 +1,4 @@
+import type { DesiredReplica } from '#core/reconcile/types.ts';
 import type { KeptLogs } from '#ports/kept-logs.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { FeatureService } from '#services/feature-service.ts';
@@ -9,7 +10,7 @@ import { createCapacityService } from './cluster/capacity/service.ts';
 import { createCodeService } from './compute/code-runs/service.ts';
 import { createChainService } from './compute/chains/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
-import { createCopyDataService } from './applications/stack-copies/service.ts';
+import { createCopyDataService, withCopyRoot } from './applications/stack-copies/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './compute/strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createDiskService } from './data/disk-space/service.ts';
@@ -103,17 +104,18 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const replication = createReplicationService(ctx, volumes, backup);
   const offsite = createOffsiteService(ctx, blobs);
   const copyData = createCopyDataService(ctx, blobs, offsite.reader);
+  const withDataRoot = (replica: DesiredReplica) => withCopyRoot(ctx.dataDir, replication.withActiveRoot(replica));
   const mounts = createMountService(
     ctx,
     blobs,
     { ...backup, hooks: replication.hooks },
     { dataOwnersOf, isStackData, movedVolumes },
-    replication.withActiveRoot,
+    withDataRoot,
   );
   const network = await createNetworkService(ctx);
   const outages = createOutageService(ctx, network.isRouted);
   const logs = createLogService(ctx);
-  const jobFiles = createJobFilesService(ctx, blobs, replication.withActiveRoot);
+  const jobFiles = createJobFilesService(ctx, blobs, withDataRoot);
   const telemetry = createTelemetryService(ctx);
   const capacity = createCapacityService(ctx);
   const chains = createChainService(ctx, telemetry);
@@ -149,8 +151,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       notes: [],
     })),
     createGitService(ctx, mounts.transfers, STACK_LOOKUPS),
-    copyData,
     mounts,
+    copyData,
     network,
     createReachabilityService(ctx),
     createPairingService(ctx),
@@ -159,7 +161,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createSocketViewService(ctx),
     createLiveFolderService(
       ctx,
-      replication.withActiveRoot,
+      withDataRoot,
       (stack) => stacks.get(ctx.driver.peer.state(), stack)?.source.split(',')[0],
     ),
     createWhatIfService(ctx),

@@ -1,6 +1,6 @@
-import { existsSync } from 'node:fs';
-import { chmod, mkdir, rename, rm } from 'node:fs/promises';
+import { chmod, mkdir, rename, rm, stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { ignoreEnoent } from '#model/errors.ts';
 import { runProgram } from '../process/run-program.ts';
 import { syncDirectory } from './data-dir.ts';
 
@@ -13,7 +13,7 @@ export async function copyOnce(
   findSource: () => Promise<string | undefined>,
   signal: AbortSignal,
 ): Promise<void> {
-  if (existsSync(target)) return;
+  if (await stat(target).catch(ignoreEnoent)) return;
   const source = await findSource();
   const partial = `${target}.partial`;
   await rm(partial, { recursive: true, force: true });

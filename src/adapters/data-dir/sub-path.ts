@@ -1,7 +1,6 @@
-import { lstatSync, realpathSync } from 'node:fs';
-import { mkdir, open, readlink } from 'node:fs/promises';
+import { lstat, mkdir, open, readlink, realpath } from 'node:fs/promises';
 import { join } from 'node:path';
-import { TaskOrgError } from '#model/errors.ts';
+import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 
 // A running task can replace any directory of its volume with a symbolic link, so a checked path is used through a descriptor.
 
@@ -25,12 +24,13 @@ export async function withOpened<T>(path: string, work: (opened: string) => Prom
 
 /** The real path of `subPath` in a volume's directory; created as a directory if missing. Links may not lead outside. */
 export async function resolveSubPath(volume: string, subPath = ''): Promise<string> {
-  const root = realpathSync(volume);
+  // No call here may block the event loop: the volume of a stack's copy can be a mount that waits for this process.
+  const root = await realpath(volume);
   let path = root;
   for (const name of subPath.split('/').filter(Boolean)) {
-    if (lstatSync(join(path, name), { throwIfNoEntry: false }) === undefined)
+    if ((await lstat(join(path, name)).catch(ignoreEnoent)) === undefined)
       await withOpened(path, (parent) => mkdir(join(parent, name), { recursive: true, mode: 0o755 }));
-    path = realpathSync(join(path, name));
+    path = await realpath(join(path, name));
     if (!`${path}/`.startsWith(`${root}/`))
       throw new TaskOrgError('invalid_input', `subPath ${subPath} leads out of its volume`, {
         hint: 'mount the target of the symbolic link instead',

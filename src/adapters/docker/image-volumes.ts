@@ -123,7 +123,9 @@ export class ImageVolumes {
   /** A member's volume in its group's data. It begins as a copy of the engine's volume, which is not used afterwards. */
   async #inGroup(replica: DesiredReplica, name: string, signal: AbortSignal): Promise<string | undefined> {
     if (replica.memberRoot === undefined) return undefined;
-    const directory = join(replica.memberRoot, dataSetOf(replica.spec.name, replica.slot), name);
+    // A copy of a stack has the folders of the real members.
+    const member = replica.spec.copyOf?.task ?? replica.spec.name;
+    const directory = join(replica.memberRoot, dataSetOf(member, replica.slot), name);
     const findInEngine = async (): Promise<string | undefined> => {
       const volume = dockerClient(this.#api, { signal }).getVolume(await this.#source(replica, name, signal));
       return (await volume.inspect().catch(ignoreMissing))?.Mountpoint;

@@ -4,7 +4,8 @@ import { mkdir, readdir, readlink, rmdir, stat, symlink, unlink, writeFile } fro
 import { basename, dirname, join } from 'node:path';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
-import { hasErrno } from '#model/errors.ts';
+import { hasErrno, ignoreEnoent } from '#model/errors.ts';
+import { isWithin } from '#model/host-access.ts';
 import { withOpened } from '../data-dir/sub-path.ts';
 import { readMounts } from '../host/mounts.ts';
 import { runProgram, tryProgram } from '../process/run-program.ts';
@@ -86,6 +87,20 @@ async function inTurn<T>(dir: string, work: () => Promise<T>): Promise<T> {
   } finally {
     if (--queue.users === 0) queues.delete(dir);
   }
+}
+
+/** Removes the directories of links that lead into `dir`. No container may use them any more. */
+export async function unlinkSubPaths(engineDir: string, nodeId: string, dir: string): Promise<void> {
+  const root = rootOf(engineDir, { nodeId });
+  await releaseSubPaths(engineDir, { nodeId });
+  for (const name of (await readdir(root).catch(ignoreEnoent)) ?? [])
+    await inTurn(join(root, name), async () => {
+      const links = (await readdir(join(root, name))).map((link) => join(root, name, link));
+      const targets = await Promise.all(links.map((link) => readlink(link)));
+      if (!targets.some((target) => isWithin(target, dir))) return;
+      for (const link of links) await unlink(link);
+      await rmdir(join(root, name));
+    });
 }
 
 /** For an uninstall: the links of these peers. Removing them never descends, since a mount there would be a volume's data. */

@@ -1,5 +1,5 @@
-import { existsSync, readlinkSync, lstatSync, realpathSync } from 'node:fs';
-import { chown, mkdir, rename, rm, symlink } from 'node:fs/promises';
+import { existsSync, readlinkSync, lstatSync } from 'node:fs';
+import { chown, mkdir, realpath, rename, rm, symlink } from 'node:fs/promises';
 import { dirname, join, relative, resolve } from 'node:path';
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
 import type { DesiredReplica, ObservedReplica } from '#core/reconcile/types.ts';
@@ -126,7 +126,7 @@ async function linkVolume(work: string, path: string, dir: string): Promise<void
     throw new TaskOrgError('invalid_input', `the volume path ${path} leads out of the task's work directory`);
   await mkdir(dirname(link), { recursive: true });
   // The link is in the work directory's backups: it must read the same on every machine, wherever its data directory is.
-  const target = relative(realpathSync(dirname(link)), realpathSync(dir));
+  const target = relative(await realpath(dirname(link)), await realpath(dir));
   try {
     await symlink(target, link);
   } catch (cause) {

@@ -4,6 +4,8 @@ import { type Ledger, marginOf, reserveFor, roomFor, type Use } from './ledger.t
 
 /** What gives way, first to last. Only thinning of the history (`data/backup/service/thinning.ts`) comes after all of these. */
 export const GIVE_WAY_ORDER = [
+  /** A temporary copy of a stack. */
+  'stack-copy',
   'standby',
   'unused-image',
   /** Of the revisions before the previous one. */
@@ -18,7 +20,7 @@ export type Kind = (typeof GIVE_WAY_ORDER)[number];
 /** The release of a surplus copy first checks the other copies, which takes too long for a write that waits. */
 const QUICK_KINDS = GIVE_WAY_ORDER.filter((kind) => kind !== 'surplus-copy');
 /** Plans count on these. An image's size includes the layers that it shares, so it promises nothing. */
-export const PLANNED_KINDS: readonly Kind[] = ['standby', 'trash'];
+export const PLANNED_KINDS: readonly Kind[] = ['stack-copy', 'standby', 'trash'];
 
 /** What a machine tells the plans of others. An earlier release tells only the first. */
 export interface PlannedRoom {

@@ -14,6 +14,7 @@ import { deleted, type OpenSnapshot, type Restored, versions } from './history.t
 import { contents, differences, entries, lookUp } from './queries.ts';
 import { SnapshotReader } from './snapshot-reader.ts';
 import { type Paging, sortedPage } from './sorted-page.ts';
+import { surveyPart } from './survey.ts';
 
 // The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks.
 // A call can have several requests pending, and their replies come in any order.
@@ -95,6 +96,7 @@ function writing<T>(work: (store: ChunkFiles) => Promise<T>): Promise<T> {
 
 const methods = {
   parts: reading(async (_call, one) => (await one.root()).parts.map(({ name }) => name)),
+  survey: reading(({ path }, one) => surveyPart(one, path)),
   lookUp: reading(({ path }, one) => lookUp(one, path)),
   entries: reading(async ({ path, search, ...paging }, one) => {
     if (!paging.sort) return await pageOf(entries(one, path, paging.after, search), paging.limit);

@@ -52,11 +52,11 @@ test('the quota limits only backups, and a promise only standbys', () => {
 
 test('things give way in one order, and only until the need fits', () => {
   const items = GIVE_WAY_ORDER.toReversed().map((kind) => ({ kind, id: kind, bytes: 100 }));
-  const order = ['standby', 'unused-image', 'earlier-image', 'previous-image', 'trash'];
+  const order = ['stack-copy', 'standby', 'unused-image', 'earlier-image', 'previous-image', 'trash'];
   expect(gone(disk(20), { use: 'files', bytes: 150 }, items)).toEqual([...order.slice(0, 2), 'enough']);
-  expect(gone(disk(20), { use: 'files', bytes: 500 }, items)).toEqual([...order, 'enough']);
-  expect(gone(disk(20), { use: 'files', bytes: 600 }, items)).toEqual(['nothing']);
-  expect(gone(disk(20), { use: 'files', bytes: 600, kinds: GIVE_WAY_ORDER }, items)).toEqual([
+  expect(gone(disk(20), { use: 'files', bytes: 600 }, items)).toEqual([...order, 'enough']);
+  expect(gone(disk(20), { use: 'files', bytes: 700 }, items)).toEqual(['nothing']);
+  expect(gone(disk(20), { use: 'files', bytes: 700, kinds: GIVE_WAY_ORDER }, items)).toEqual([
     ...order,
     'surplus-copy',
     'enough',

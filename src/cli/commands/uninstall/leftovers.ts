@@ -23,6 +23,7 @@ import { liveFolderLeftovers } from '#features/data/live-folders/service.ts';
 import { networkLeftovers } from '#features/network/service-network/service.ts';
 import { deviceAt, mountsBelow, unmount } from '#features/data/replication/client.ts';
 import { SecretFiles } from '#features/applications/secrets/service.ts';
+import { copyLeftovers } from '#features/applications/stack-copies/service.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { Leftover } from '#services/feature-service.ts';
@@ -36,7 +37,7 @@ type Labelled = ContainerSummary & { readonly Name: string };
 const ROUNDS = 4;
 /** A step can wait for a replicated volume, until a later step has ended the volume server. */
 const STEP_MS = 20_000;
-const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/[^/]+\/mount)$/;
+const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/[^/]+\/mount|stack-copies\/.+)$/;
 /** Named one by one, because users keep files of their own in the data directory. */
 const PEER_FILES =
   `caddy git-clones view mounts upgrade reserve fetched-images.json known-addresses.json known-addresses.json.tmp join-request join-error duplicate-identity peer.log peer.log.1
@@ -201,6 +202,7 @@ export async function cleanMachine(peer: Peer, withVolumes: boolean): Promise<st
     () => peerProcesses(peer),
     () => containers(peer, withVolumes),
     () => processTasks(peer),
+    () => copyLeftovers(dir, peer.nodes),
     () => subPathLeftovers(new EngineApi(), peer.nodes),
     () => ownMounts(dir).map((path) => ({ name: `mount ${path}`, remove: () => unmount(path, true) })),
     () =>

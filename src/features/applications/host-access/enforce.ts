@@ -12,6 +12,7 @@ import {
 import { mayCreate } from '#model/host-paths.ts';
 import { needsShare, shareProblem } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
+import { isCopy } from '#model/task-copy.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { FoundPath } from './examine.ts';
 import { createDirectory, examine, reportShare } from './inspect.ts';
@@ -51,7 +52,8 @@ export async function enforceAllowList(
     const { path: source, kind } = await expectUsable(bind);
     if (source !== bind.source && !ENGINE_SOCKETS.includes(bind.source))
       refuse(await missingForTarget({ ...bind, source }, allow), `, to which ${bind.source} links`);
-    if (kind === 'missing') {
+    // A copy of a stack gets an empty directory of its own instead.
+    if (kind === 'missing' && !isCopy(spec)) {
       if (checkCreation === undefined || !mayCreate(bind) || !mayCreate({ ...bind, source }))
         throw cannotMount(bind, 'ENOENT');
       const obstacle = needsShare(bind) ? undefined : await checkCreation(bind);

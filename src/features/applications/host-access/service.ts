@@ -20,6 +20,7 @@ import { shareFault, shareViews } from './share-problems.ts';
 import { answerSurvey, METHOD_INSPECT } from './survey.ts';
 
 export { allowsTarget } from './enforce.ts';
+export { examine } from './inspect.ts';
 export { locateData } from './locate.ts';
 export { type MachinePaths, survey } from './survey.ts';
 export { OwnMounts };

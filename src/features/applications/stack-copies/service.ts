@@ -1,1 +1,3 @@
 export { type CopyDataService, createCopyDataService } from './machine/service.ts';
+export { withCopyRoot } from './machine/layout.ts';
+export { copyLeftovers } from './machine/service.ts';

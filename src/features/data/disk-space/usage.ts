@@ -25,7 +25,7 @@ const ENGINE_TIMEOUT_MS = 4_000;
 const ENGINE_API_VERSION = 1.42;
 const LOGS = ['logs', 'job-logs', 'peer.log', 'peer.log.1'];
 /** These are counted in another way, or have mount points, which can hang. */
-const NOT_WALKED = ['chunks', 'replicated', 'volumes', 'work', 'branches', 'mounts', 'run'];
+const NOT_WALKED = ['chunks', 'replicated', 'volumes', 'work', 'branches', 'mounts', 'run', 'stack-copies'];
 
 export interface UsageSources {
   readonly blobs: Pick<BlobService, 'usage' | 'pendingRelease' | 'space'>;

@@ -11,6 +11,7 @@ export {
 export { directoryStore } from './repository/directory-store.ts';
 export { ignoreDamaged } from './repository/header.ts';
 export { clusterOf } from './repository/manifests.ts';
+export { DamagedData } from './repository/reader.ts';
 export { openRepository } from './repository/repository.ts';
 export type { Repository } from './repository/types.ts';
 export { checkPresent, readOrExplain } from './restore-check.ts';

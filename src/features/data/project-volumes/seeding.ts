@@ -7,6 +7,7 @@ import { sameValue } from '#core/state/stable.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import type { MountContext } from './context.ts';
@@ -56,7 +57,7 @@ export async function seedVolumes(
     const isRestored = replica.base?.chosen === true && known?.seed === seed;
     const target = { project: spec.stack ?? '', volume, dir, seed, writable, isRestored };
     const { last } = await seedVolume(ctx, target, signal);
-    if (last === undefined) continue;
+    if (last === undefined || isCopy(spec)) continue;
     const lists = last.withheld ? [last.conflicts, last.deleted, last.overwritten] : [];
     const { count = last.withheld ? 1 : 0, paths = [] } = lists.find((list) => list.count > 0) ?? {};
     const isDetailed = clusterSupports(ctx.peer.state(), CHOICES_VERSION) && (writable || count > 0);

@@ -1,6 +1,6 @@
 import { dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { parseRecoveryKey, type Repository } from '#features/data/export/client.ts';
+import { DamagedData, parseRecoveryKey, type Repository } from '#features/data/export/client.ts';
 import type { Question, ReadJob, StoredSnapshot } from './protocol.ts';
 
 /** Reads a target's manifests once, and returns what answers questions about those snapshots. */
@@ -25,7 +25,12 @@ export async function openForReading(
     if (reader === undefined) throw new TaskOrgError('not_found', `${repository.label} holds no snapshot`);
     const chunks: Uint8Array[] = [];
     // Each is copied, because it may be a view of a much larger download.
-    for await (const { stored } of reader.chunks(question)) chunks.push(new Uint8Array(stored));
-    return chunks;
+    try {
+      for await (const { stored } of reader.chunks(question)) chunks.push(new Uint8Array(stored));
+    } catch (error) {
+      if (!(error instanceof DamagedData)) throw error;
+    }
+    // From the first damaged one on, they are empty. The asker can then tell damage from a target that cannot be reached.
+    return question.map((_, i) => chunks[i] ?? new Uint8Array(0));
   };
 }

@@ -114,7 +114,7 @@ export function createReader({ driver, dataKeys, clusterId, allowList, transport
     targets: (): string[] => [...targets.all(peer.state()).keys()].sort(),
     /** Newest first. */
     snapshots: (name: string, set: DataSetId, signal: AbortSignal) => ask(name, set, checkSnapshots, signal),
-    /** The stored forms of up to CHUNKS_PER_QUESTION chunks, in their order. */
+    /** The stored forms of up to CHUNKS_PER_QUESTION chunks, in their order. Empty ones mean damage at the target. */
     chunks: (name: string, ids: readonly ChunkId[], signal: AbortSignal) => ask(name, [...ids], checkChunks, signal),
     onStream: ((...args) => (args[1] === METHOD_READ ? serve(...args) : undefined)) satisfies StreamServer,
     stop: (): void => {

@@ -1,0 +1,198 @@
+import { EngineApi } from '#adapters/docker/engine-api.ts';
+import { engineDirectories } from '#adapters/docker/images/engine-directories.ts';
+import type { DesiredReplica } from '#core/reconcile/types.ts';
+import { peerName } from '#core/state/peer-name.ts';
+import { pollUntil } from '#driver/retry.ts';
+import { serialQueue } from '#driver/serial-queue.ts';
+import { TaskOrgError } from '#model/errors.ts';
+import { unlessAborted } from '#model/unless-aborted.ts';
+import type { PreStartHook } from '#ports/replica-hooks.ts';
+import { startRounds } from '#services/rounds.ts';
+import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
+import { endCopy } from '../core/commands.ts';
+import { stackCopies } from '../model.ts';
+import { copiesDirectory, copyDirectory, namesIn, tasksIn } from './layout.ts';
+import type { MachineContext } from './parts.ts';
+import { removeCopyData } from './removal.ts';
+import { needsOf, shortageOf, spareBytes, usedBytes } from './room.ts';
+import { RunningCopy } from './running-copy.ts';
+import type { CopyData, CopyFault } from './messages.ts';
+
+// While this machine has a copy or the directory of one, a round compares them with the records and with the free disk space.
+
+const ROUND_MS = 500;
+/** For the engine's answers, and for a copy to give its space back. */
+const WAIT_MS = 10_000;
+/** Progress is gossiped to all machines, so a quick start reports none. */
+const QUIET_MS = 500;
+const MAX_REASON_LENGTH = 512;
+
+export class LocalCopies {
+  readonly #ctx: MachineContext;
+  readonly #running = new Map<string, RunningCopy>();
+  /** The copies that this machine wants to end, with the reasons, until their records and directories are gone. */
+  readonly #ending = new Map<string, string>();
+  readonly #inTurn = serialQueue();
+  #rounds: ReturnType<typeof startRounds> | undefined;
+  /** A container writes outside its volumes too, and the engine may be on another disk. */
+  #engineDirs: readonly string[] | undefined;
+  #isStopped = false;
+
+  /** `interrupted` are the copies that an earlier agent has left. */
+  constructor(ctx: MachineContext, interrupted: Iterable<string>) {
+    this.#ctx = ctx;
+    for (const name of interrupted) this.#ending.set(name, `the peer of ${this.#machine()} has restarted`);
+  }
+
+  async prepare(replica: DesiredReplica, { signal, onProgress }: Parameters<PreStartHook>[1]): Promise<DesiredReplica> {
+    const copy = stackCopies.get(this.#ctx.driver.peer.state(), replica.spec.stack ?? '');
+    if (copy === undefined || this.#ending.has(copy.name) || this.#isStopped)
+      throw new TaskOrgError('refused', 'the copy that it belongs to is ending');
+    const running =
+      this.#running.get(copy.name) ?? new RunningCopy(this.#ctx, copy, (reason) => this.#end(copy.name, reason));
+    this.#running.set(copy.name, running);
+    this.watch();
+    let isReported = false;
+    const timer = setTimeout(() => {
+      isReported = true;
+      onProgress('putting the data of its backups in place', { kind: 'filling' });
+    }, QUIET_MS);
+    try {
+      if (replica.spec.runtime === 'docker') this.#engineDirs ??= await engineDirectories(new EngineApi(), signal);
+      return await running.prepare(replica, signal);
+    } finally {
+      clearTimeout(timer);
+      if (isReported) onProgress('');
+    }
+  }
+
+  faultOf(name: string): CopyFault | undefined {
+    const reason = this.#ending.get(name);
+    return reason === undefined ? this.#running.get(name)?.fault() : { reason, isDamaged: false };
+  }
+
+  async whyNoRoom(data: CopyData, signal: AbortSignal): Promise<string | undefined> {
+    return await shortageOf(this.#ctx, await needsOf(this.#ctx, data, signal), signal);
+  }
+
+  /** The largest first. */
+  async spaceItems(): Promise<SpaceItem[]> {
+    const items = this.#names().map(async (name): Promise<SpaceItem> => {
+      const bytes = await usedBytes(copyDirectory(this.#ctx.dataDir, name));
+      const release = async (signal: AbortSignal): Promise<boolean> => {
+        this.#endForSpace(name);
+        const isGone = (): boolean => !this.#ending.has(name);
+        return (await pollUntil(isGone, { everyMs: ROUND_MS / 10, timeoutMs: WAIT_MS, signal })) === true;
+      };
+      return { kind: 'stack-copy', id: name, bytes, release };
+    });
+    return (await Promise.all(items)).sort((a, b) => b.bytes - a.bytes);
+  }
+
+  watch(): void {
+    const { clock, log } = this.#ctx;
+    this.#rounds ??= startRounds(
+      { clock, pauseMs: ROUND_MS, retryMs: WAIT_MS },
+      () => this.#inTurn(() => this.#round()),
+      (error) => log.warn({ error: String(error) }, 'the data of a copy was not cleaned up; trying again'),
+    );
+  }
+
+  /** The mounts end with this agent, so the copies do too. The next agent removes whatever is left. */
+  async stop(): Promise<void> {
+    if (this.#isStopped) return;
+    this.#isStopped = true;
+    void this.#rounds?.stop();
+    const signal = AbortSignal.timeout(WAIT_MS);
+    const removal = this.#inTurn(async () => {
+      for (const name of this.#names()) {
+        for (const { runtime, replicaId } of await this.#replicasOf(name)) await runtime.kill(replicaId, signal);
+        await this.#remove(name);
+      }
+    });
+    await unlessAborted(removal, signal).catch((error: unknown) =>
+      this.#ctx.log.warn({ error: String(error) }, 'the data of a copy was not cleaned up'),
+    );
+  }
+
+  #machine(): string {
+    const { peer } = this.#ctx.driver;
+    return peerName(peer.state(), peer.self);
+  }
+
+  #names(): string[] {
+    return [
+      ...new Set([...namesIn(copiesDirectory(this.#ctx.dataDir)), ...this.#running.keys(), ...this.#ending.keys()]),
+    ];
+  }
+
+  #end(name: string, reason: string): void {
+    if (!this.#ending.has(name)) this.#ending.set(name, reason.slice(0, MAX_REASON_LENGTH).toWellFormed());
+    if (!this.#isStopped) this.watch();
+  }
+
+  #endForSpace(name: string): void {
+    this.#end(name, `${this.#machine()} needs its disk space`);
+  }
+
+  async #round(): Promise<void> {
+    const { driver, clock } = this.#ctx;
+    const names = this.#isStopped ? [] : this.#names();
+    if (names.length === 0) {
+      void this.#rounds?.stop();
+      this.#rounds = undefined;
+      return;
+    }
+    // One copy goes at a time, since that may be enough.
+    if (this.#ending.size === 0 && (await this.#isDiskShort())) {
+      const [largest] = await this.spaceItems();
+      if (largest !== undefined) this.#endForSpace(largest.id);
+    }
+    const reviews = names.map(async (name) => {
+      const reason = this.#ending.get(name);
+      if (stackCopies.get(driver.peer.state(), name) === undefined) {
+        if (await this.#hasStopped(name)) await this.#remove(name);
+      } else if (reason !== undefined)
+        await driver.propose(endCopy.create({ by: driver.peer.self, at: clock.wall() }, { name, reason }));
+    });
+    // A copy that cannot be removed must not delay the others, and no removal may overlap the next round.
+    await Promise.allSettled(reviews);
+    await Promise.all(reviews);
+  }
+
+  async #isDiskShort(): Promise<boolean> {
+    const signal = AbortSignal.timeout(WAIT_MS);
+    const dirs = [this.#ctx.dataDir, ...(this.#engineDirs?.slice(0, 1) ?? [])];
+    // An engine's directory may be closed to this user.
+    const spare = await Promise.all(dirs.map((dir) => spareBytes(this.#ctx, signal, dir).catch(() => 0)));
+    return spare.some((bytes) => bytes < 0);
+  }
+
+  /** Reconciliation removes the replicas. One that is still starting is in no runtime's list. */
+  async #hasStopped(name: string): Promise<boolean> {
+    const tasks = (['docker', 'process'] as const).flatMap((kind) => this.#tasksOf(name, kind));
+    if (this.#ctx.driver.peer.replicas().some(({ taskId }) => tasks.includes(taskId))) return false;
+    return (await this.#replicasOf(name)).length === 0;
+  }
+
+  #tasksOf(name: string, kind: 'docker' | 'process'): string[] {
+    return namesIn(tasksIn(copyDirectory(this.#ctx.dataDir, name), kind));
+  }
+
+  async #replicasOf(name: string) {
+    const lists = (['docker', 'process'] as const).map(async (kind) => {
+      const [tasks, runtime] = [this.#tasksOf(name, kind), this.#ctx.runtime(kind)];
+      if (tasks.length === 0 || runtime === undefined) return [];
+      const replicas = await runtime.list(AbortSignal.timeout(WAIT_MS));
+      return replicas.flatMap(({ taskId, replicaId }) => (tasks.includes(taskId) ? { runtime, replicaId } : []));
+    });
+    return (await Promise.all(lists)).flat();
+  }
+
+  async #remove(name: string): Promise<void> {
+    await this.#running.get(name)?.close();
+    await removeCopyData(this.#ctx.dataDir, name, [this.#ctx.driver.peer.self]);
+    this.#running.delete(name);
+    this.#ending.delete(name);
+  }
+}
