@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { defineRecord } from '#core/state/descriptors.ts';
 import { Bytes, Closed, Null, Str, Whole } from '#model/record-schemas.ts';
 import { StackName } from '#features/applications/compose/model.ts';
-import { Commit, Schedule, Timing } from '#features/applications/stack-updates/model.ts';
+import { Commit, Precautions, Schedule, Timing } from '#features/applications/stack-updates/model.ts';
 
 export const GIT_VERSION = 13;
 /** Of grants, a repository's variables, and stacks whose names repeat. */
@@ -42,6 +42,8 @@ export const Policy = Closed({
   ...Type.Partial(Timing).properties,
   approval: Type.Optional(Type.Boolean({ description: 'each change waits for a person' })),
   window: Type.Optional(Null(Closed(Type.Pick(Schedule, ['cron', 'timezone', 'windowMs']).properties))),
+  /** Since version 14. */
+  try: Precautions.properties.try,
 });
 export type Policy = Static<typeof Policy>;
 

@@ -3,8 +3,10 @@ import type { FeatureCore } from '#core/peer/feature.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK } from '#core/state/results.ts';
 import { Closed, Whole } from '#model/record-schemas.ts';
+import { imageSightings } from './core/sightings.ts';
 import { imageChecks, recordCheck, schedules, setSchedule } from './core/updates.ts';
 
+export { firstSeenAt, imageSightings, noteSighting } from './core/sightings.ts';
 export { newerImages } from './core/updates.ts';
 
 export const PULL_TIMES_SINCE = 9;
@@ -29,6 +31,6 @@ export const recordPull = defineCommand({
 });
 
 export const imagesCore: FeatureCore = {
-  records: [pullTimes, imageChecks, schedules],
+  records: [pullTimes, imageChecks, imageSightings, schedules],
   commands: [recordPull, recordCheck, setSchedule],
 };

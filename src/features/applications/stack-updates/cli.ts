@@ -14,7 +14,7 @@ import { noteCost } from '#terminal/replaced-data.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import type { FileOptions } from './cli/files.ts';
-import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
+import { isUnderWay, MAX_MIN_AGE_MS, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
 import { warnOfChanges } from '#terminal/unapplied-changes.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
@@ -23,11 +23,15 @@ const POLL_MS = 300;
 /** The command tolerates a silent peer for this long, because the peer may be restarting. */
 const SILENCE_MS = 60_000;
 
+const TRIAL_WORDS = { passed: 'trial passed', failed: 'trial failed', 'not-tried': 'could not be tried' } as const;
+
 interface Options extends ScheduleOptions, FileOptions {
   readonly files?: boolean;
   readonly monitor: number;
   readonly waitTimeout: number;
   readonly window?: number;
+  readonly minAge?: number;
+  readonly try?: boolean;
   readonly retry?: boolean;
   readonly force?: boolean;
   readonly status?: boolean;
@@ -39,9 +43,10 @@ interface Options extends ScheduleOptions, FileOptions {
 }
 
 const pathOf = (stack: string): string => `/v1/stacks/${encodeURIComponent(stack)}/updates`;
-const timingOf = ({ monitor, waitTimeout }: Options) => ({
-  monitorMs: monitor * 1000,
-  waitTimeoutMs: waitTimeout * 1000,
+const requestOf = (options: Options) => ({
+  monitorMs: options.monitor * 1000,
+  waitTimeoutMs: options.waitTimeout * 1000,
+  ...(options.try && { try: true }),
 });
 
 function expectCompanions(services: readonly string[], options: Options): void {
@@ -52,6 +57,7 @@ function expectCompanions(services: readonly string[], options: Options): void {
       '--dry-run, --build, --delete-files, --use-project and --use-cluster need --files') ||
     (files && services.length > 0 && '--files is for the whole stack; leave out the names of services') ||
     (schedule === undefined && options.window !== undefined && '--window needs --schedule') ||
+    (schedule === undefined && options.minAge !== undefined && '--min-age needs --schedule') ||
     (options.withData && !rollback && '--with-data needs --rollback') ||
     (options.verify && !options.withData && '--verify needs --rollback --with-data') ||
     (services.length > 0 &&
@@ -67,7 +73,17 @@ function printNotes({ excluded, warnings }: UpdatesView): void {
 
 function printSchedule({ schedule }: UpdatesView): void {
   if (schedule === undefined) return note('no updates are scheduled');
-  note(escapeLine(`scheduled: ${describeSchedule(schedule)}, within ${formatDuration(schedule.windowMs)}`));
+  const parts = [
+    describeSchedule(schedule),
+    `within ${formatDuration(schedule.windowMs)}`,
+    schedule.minAgeMs && `to images that are ${formatDuration(schedule.minAgeMs)} old`,
+    schedule.try && 'after a trial on a copy',
+  ];
+  note(escapeLine(`scheduled: ${parts.filter(Boolean).join(', ')}`));
+}
+
+function printTrialNotes({ trial }: UpdateView): void {
+  for (const text of trial?.notes ?? []) note(escapeLine(`in the trial: ${text}`));
 }
 
 const describeEdit = (name: string, action: string, fields: readonly string[]): string =>
@@ -89,11 +105,12 @@ function printHistory({ items }: UpdatesView): void {
         title: 'BY',
         value: ({ isScheduled, commit }) => commit?.id.slice(0, 7) ?? (isScheduled ? 'schedule' : 'request'),
       },
-      { title: 'STATE', value: ({ state }) => state },
+      { title: 'STATE', value: ({ state, trial }) => (trial ? `${state} (${TRIAL_WORDS[trial.outcome]})` : state) },
       { title: 'IMAGES', value: (update) => describeChanges(update).join(', ') },
     ],
     items,
   );
+  printTrialNotes(items[0]);
   note(escapeLine(items[0].summary));
 }
 
@@ -140,6 +157,7 @@ async function finish(
 ) {
   if (!options.detach) note('this goes on if you interrupt the command; --status shows it');
   const result = options.detach ? begun : await follow(client, stack, begun);
+  printTrialNotes(result);
   if (options.format === 'json') print(JSON.stringify(result));
   else for (const line of [...describeChanges(result), result.summary]) print(escapeLine(line));
   if (!options.detach && !wanted.includes(result.state)) process.exitCode = 1;
@@ -148,7 +166,7 @@ async function finish(
 async function updateWithFiles(client: ApiClient, compose: Command, stack: string, options: Options): Promise<void> {
   // This also refuses a stack that is not deployed.
   const { warnings } = await client.get<UpdatesView>(pathOf(stack));
-  const request = { ...timingOf(options), ...(options.force && { force: true }) };
+  const request = { ...requestOf(options), ...(options.force && { force: true }) };
   const { update: begun, ...result } = await (await import('./cli/files.ts')).updateFiles(
     client,
     compose,
@@ -172,18 +190,19 @@ async function updateWithFiles(client: ApiClient, compose: Command, stack: strin
 }
 
 async function update(client: ApiClient, stack: string, services: string[], options: Options): Promise<void> {
-  const { window, withData, retry, force, format } = options;
+  const { window, minAge, withData, retry, force, format } = options;
   const times = scheduleOf(options);
-  const [path, timing] = [pathOf(stack), timingOf(options)];
+  const [path, request] = [pathOf(stack), requestOf(options)];
   if (options.status || times !== undefined) {
     const view = await (times === undefined
       ? client.get<UpdatesView>(path)
       : times === 'off'
         ? client.json<UpdatesView>('DELETE', `${path}/schedule`)
         : client.json<UpdatesView>('PUT', `${path}/schedule`, {
-            ...timing,
+            ...request,
             ...times,
             windowMs: window && window * 1000,
+            minAgeMs: minAge && minAge * 1000,
           }));
     if (format === 'json') return print(JSON.stringify(view));
     if (options.status) printHistory(view);
@@ -197,7 +216,7 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   }
   const view = await (options.rollback
     ? client.json<UpdatesView>('POST', `${path}/rollback`, { withData })
-    : client.json<UpdatesView>('POST', path, { ...timing, retry, force, ...(services.length > 0 && { services }) }));
+    : client.json<UpdatesView>('POST', path, { ...request, retry, force, ...(services.length > 0 && { services }) }));
   if (!options.rollback && services.length === 0) printNotes(view);
   const [begun] = view.items;
   if (begun === undefined) return;
@@ -209,12 +228,13 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
   const seconds = (least: number) => wholeSeconds(least, MAX_UPDATE_MS / 1000);
   const { monitorMs, waitTimeoutMs } = UPDATE_DEFAULTS;
   const paths = (path: string, before: readonly string[] = []): string[] => collect(path, before);
-  const starting = ['monitor', 'waitTimeout', 'retry', 'force', 'schedule', 'files'];
+  const starting = ['monitor', 'waitTimeout', 'retry', 'force', 'schedule', 'files', 'try'];
   const command = compose
     .command('update [service...]')
     .description('update to the newest images of the tags; if that fails, roll all services back with their data')
     .option('--monitor <duration>', 'how long all services must stay healthy', seconds(0), monitorMs / 1000)
     .option('--wait-timeout <duration>', 'how long they may take to become healthy', seconds(1), waitTimeoutMs / 1000)
+    .option('--try', 'first run the new version on a copy of the data, and update only if it becomes healthy there')
     .addOption(new Option('--retry', 'also try versions that have failed').conflicts('schedule'))
     .addOption(new Option('--force', 'also take an image that would no longer find its volumes').conflicts('schedule'))
     .addOption(
@@ -232,6 +252,11 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
     .option('--schedule <cron>', "do it at these times instead of now, such as '0 4 * * *'; off removes the schedule")
     .option('--timezone <zone>', 'of the schedule (default: UTC)')
     .option('--window <duration>', 'how long after each time it may still stop the stack (default: 1h)', seconds(1))
+    .option(
+      '--min-age <duration>',
+      'with --schedule: take an image only once the cluster has known it this long, such as 3d',
+      wholeSeconds(1, MAX_MIN_AGE_MS / 1000),
+    )
     .addOption(new Option('--status', 'show the latest updates and the schedule').conflicts([...starting, 'rollback']))
     .addOption(
       new Option('--rollback', 'return all services to the images from before the latest update').conflicts(starting),
@@ -244,7 +269,7 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
       'after',
       examples(
         'task-org compose update',
-        'task-org compose update --files',
+        'task-org compose update --files --try',
         "task-org compose -p shop update --schedule '0 4 * * *'",
       ),
     );

@@ -18,6 +18,7 @@ export { isHealthy, problemOf, reportOf } from './core/health.ts';
 export { pauseWarnings } from './core/pause-warnings.ts';
 export { isStopped, pausedUpdate, servicesOf } from './core/plan.ts';
 export { dataElsewhere, isTunnel } from './core/reach.ts';
+export { abandonTrial } from './core/trials.ts';
 export { adviseAfter, describeCommit, describeUpdate } from './core/text.ts';
 
 export const stackUpdatesCore: FeatureCore = {

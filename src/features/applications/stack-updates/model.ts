@@ -4,6 +4,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { ImagePins, ImageVersion } from '#model/image-pin.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
+import { TrialResult } from '#model/task-copy.ts';
 import { TaskSpec } from '#model/task-spec.ts';
 import {
   DeploymentId,
@@ -18,6 +19,9 @@ export const UPDATES_VERSION = 11;
 export const EDITS_VERSION = 13;
 /** First records version in which a commit is tried again after a failure that is not its own. */
 export const RETRIES_VERSION = 14;
+/** First records version with trials, and with a minimum age. */
+export const TRIALS_VERSION = 14;
+export const MAX_MIN_AGE_MS = 365 * 86_400_000;
 export const UPDATE_LIMITS = { history: 10, failedVersions: 100, attempts: 3, reasonLength: 1024 } as const;
 export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, windowMs: 3_600_000 } as const;
 
@@ -33,12 +37,25 @@ export const Timing = Closed({
   waitTimeoutMs: Ms(1000, 'how long they may take to become healthy'),
 });
 
+/** These fields exist since version 14. */
+export const Precautions = Closed({
+  try: Type.Optional(Type.Boolean({ description: 'first run the new version on a copy of the data' })),
+  minAgeMs: Type.Optional(
+    Type.Integer({
+      minimum: 1000,
+      maximum: MAX_MIN_AGE_MS,
+      description: 'how long the cluster must have known an image',
+    }),
+  ),
+});
+
 export const UpdateRequest = Closed({
   ...Timing.properties,
   services: Type.Optional(Type.Array(StackName, { ...Names, minItems: 1, description: 'only these' })),
   retry: Type.Optional(Type.Boolean({ description: 'also try versions that have failed' })),
   /** This field exists since version 12. */
   force: Type.Optional(Type.Boolean({ description: 'also take an image that would no longer find its volumes' })),
+  ...Precautions.properties,
 });
 export type UpdateRequest = Static<typeof UpdateRequest>;
 
@@ -47,6 +64,7 @@ export const Schedule = Closed({
   cron: Str(128),
   timezone: Str(64),
   windowMs: Ms(1000, 'how long after each time an update may still stop the stack'),
+  ...Precautions.properties,
 });
 export const StoredSchedule = Closed({ ...Schedule.properties, nextAt: Null(Whole()) });
 
@@ -102,6 +120,14 @@ export type Edit = Static<typeof Edit>;
 
 const Backups = Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema }));
 
+/** The new versions that were too young for a scheduled update. */
+export const Waiting = Closed({
+  services: Type.Array(Closed({ service: Str(128), until: Whole() }), { maxItems: STACK_LIMITS.services }),
+  /** When the first of the updates that have waited in a row did so. */
+  since: Whole(),
+});
+export type Waiting = Static<typeof Waiting>;
+
 const Update = Closed({
   /** The log index at which the update began. */
   id: Whole(),
@@ -125,6 +151,11 @@ const Update = Closed({
   isPostponed: Type.Optional(Type.Literal(true)),
   /** That reason is an error, such as a failed pull. Otherwise the stack was busy until the deadline. Since version 14. */
   isAfterError: Type.Optional(Type.Literal(true)),
+  /** The next three fields exist since version 14. */
+  trial: Type.Optional(TrialResult),
+  /** The `versionsDigest` of the versions that have passed the trial. */
+  passed: Type.Optional(Str(32)),
+  waiting: Type.Optional(Waiting),
   applied: Type.Optional(
     Closed({
       index: Whole(),
@@ -209,6 +240,8 @@ export const UpdateView = Type.Object({
   ),
   commit: Type.Optional(Commit),
   backups: Type.Array(Type.Object({ set: Type.String(), id: Type.String() }), { description: 'from before it' }),
+  trial: Type.Optional(TrialResult),
+  waiting: Type.Optional(Waiting),
 });
 export type UpdateView = Static<typeof UpdateView>;
 

@@ -1,18 +1,22 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { watchClocks } from '#core/expiry.ts';
 import type { ApiContext } from '#services/api/context.ts';
+import { isThere } from '#services/api/task-data.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
+import type { Now } from './core/minimum-age.ts';
 import { pausedUpdate } from './core/plan.ts';
-import { activeUpdates, changedTasks, hasWork, stackUpdates } from './model.ts';
+import { activeUpdates, changedTasks, hasWork, stackUpdates, updateSchedules } from './model.ts';
 import { editRoutes } from './service/edit-routes.ts';
 import { updateRoutes } from './service/routes.ts';
 import { describeUpdate } from './core/text.ts';
-import type { TryUpdate } from './service/trial.ts';
+import type { TryUpdate } from './service/steps.ts';
 import { createVolumeCheck } from './service/volume-check.ts';
 
-export type { TryUpdate } from './service/trial.ts';
+export { expectPrecautions } from './service/routes.ts';
+export type { TryUpdate } from './service/steps.ts';
 export { whyWaiting } from './service/waiting.ts';
 
 const POLL_MS = 250;
@@ -30,6 +34,15 @@ export function createStackUpdateService(
   /** Stacks whose present step this peer carries out. */
   const busy = new Set<string>();
   let timer: NodeJS.Timeout | undefined;
+  const readCredibleAgeMs = watchClocks('any');
+
+  function readClocks({ clock }: ApiContext): Now {
+    const wall = clock.wall();
+    return {
+      wall,
+      credibleAgeMs: readCredibleAgeMs({ wall, facts: peer.facts(), isAlive: isThere(peer) }, clock.mono()),
+    };
+  }
 
   /** Polls while an update is under way, because a change of master does not change the records. */
   function follow(api: ApiContext): void {
@@ -40,7 +53,16 @@ export function createStackUpdateService(
       busy.add(stack);
       void import('./service/runner.ts')
         .then(({ carryOut }) =>
-          carryOut({ api, images, checkVolumes: volumes.check, tryUpdate, stack, update, signal }),
+          carryOut({
+            api,
+            images,
+            checkVolumes: volumes.check,
+            tryUpdate,
+            now: () => readClocks(api),
+            stack,
+            update,
+            signal,
+          }),
         )
         .catch((error: unknown) => ctx.log.warn({ stack, error: String(error) }, 'a step of an update is repeated'))
         .finally(() => busy.delete(stack));
@@ -78,7 +100,13 @@ export function createStackUpdateService(
       return replica;
     },
     start: (api) => {
-      ctx.notices.subscribe(({ type }) => type === 'records-changed' && timer === undefined && follow(api));
+      ctx.notices.subscribe(({ type }) => {
+        if (type !== 'records-changed') return;
+        // The change may be an image's first sighting, dated by a wrong clock.
+        if (updateSchedules.all(peer.state()).size > 0) readClocks(api);
+        if (timer === undefined) follow(api);
+      });
+      readClocks(api);
       follow(api);
     },
     stop: () => {

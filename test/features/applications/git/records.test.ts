@@ -2,7 +2,13 @@ import { describe, expect, test } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { dumpState } from '#core/state/snapshot.ts';
 import { checkDeployment } from '#features/applications/compose/core.ts';
-import { isRetryDue, needsComparison, revisionOf, windowAt } from '#features/applications/git/core/link-state.ts';
+import {
+  isRetryDue,
+  needsComparison,
+  revisionOf,
+  wantsTrial,
+  windowAt,
+} from '#features/applications/git/core/link-state.ts';
 import { type Comparison, decide } from '#features/applications/git/core/verdict.ts';
 import { viewLink, viewLinkInDetail } from '#features/applications/git/core/views.ts';
 import { gitProblems } from '#features/applications/git/core.ts';
@@ -21,6 +27,7 @@ import { type ErrorCode, TaskOrgError } from '#model/errors.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { assign, HOUR } from '#test/core/state/fixtures.ts';
 import { BROKEN, editedShop, OK, SERVICES, some, withApp } from '../stack-updates/edited-shop.ts';
+import { FAILED, NOT_TRIED, PASSED } from '../stack-updates/master.ts';
 import { DB, PORT, TIMING } from '../stack-updates/shop.ts';
 
 const MINUTE = 60_000;
@@ -61,7 +68,13 @@ function home(services = SERVICES, settings = {}, version = 13) {
     const { stamp, latest } = link();
     const deployment = s.deployment(servicesOf(Number(latest.digest[0])));
     const after = { ...latest, paths: ['compose.yaml'], stored: latest.digest };
-    return { stack: 'shop', stamp, after, deployment, update: { request: TIMING } };
+    return {
+      stack: 'shop',
+      stamp,
+      after,
+      deployment,
+      update: { request: { ...TIMING, ...(wantsTrial(state, link()) && { try: true }) } },
+    };
   }
   /** What the master does with the stack in a round. Returns its decision. */
   function compare(fields: Partial<Comparison> = {}) {
@@ -109,6 +122,72 @@ function linked(settings = {}, version = 13) {
   expect([h.compare(), ...h.summary()]).toEqual(['link', 'deployed', 1, 'app:1']);
   return h;
 }
+
+describe('with the policy to try it, a commit', () => {
+  function trying() {
+    const h = linked({ policy: { try: true } }, 14);
+    h.push(2);
+    h.compare();
+    return { ...h, tried: (trial: object) => h.step({ action: 'tried', trial, digest: digest(0), suspects: [] }) };
+  }
+
+  test('that fails on the copy has failed, and names the logs', () => {
+    const h = trying();
+    h.tried(FAILED);
+    expect([h.compare(), ...h.summary(), h.link().failed]).toEqual(['nothing', 'failed', 1, 'app:1', [digest(2)]]);
+    expect([alertTypes(h), h.leftovers()]).toEqual([['update.failed'], []]);
+    expect(h.view()).toMatchObject({
+      detail: expect.stringContaining('try shop --logs'),
+      next: expect.stringMatching(/^push/),
+    });
+  });
+
+  test('that cannot be tried for now is tried again', () => {
+    const h = trying();
+    h.tried({ ...NOT_TRIED, isTransient: true });
+    expect([...h.summary(), h.link().failed, h.view().isRetrying, h.alerts()]).toEqual([
+      'waiting',
+      1,
+      'app:1',
+      [],
+      true,
+      [],
+    ]);
+  });
+
+  test('that cannot be tried is held, and an approval deploys only that commit without a trial', () => {
+    const h = trying();
+    h.tried(NOT_TRIED);
+    expect([h.compare(), h.view().state, h.link().failed, alertTypes(h)]).toEqual([
+      'nothing',
+      'held',
+      [],
+      ['git.held'],
+    ]);
+    expect(h.view().detail).toContain('could not be tried: no machine has room');
+    h.approve();
+    expect([h.compare(), h.latest().request.try, h.until()]).toEqual(['deploy', undefined, 'completed']);
+    h.push(3);
+    expect([h.compare(), h.latest().request.try]).toEqual(['deploy', true]);
+  });
+
+  test('gives way to a newer one, unless it has passed', () => {
+    const h = trying();
+    h.push(3);
+    expect([h.active(), ...h.summary(), h.link().failed, h.alerts()]).toEqual([
+      undefined,
+      'pending',
+      1,
+      'app:1',
+      [],
+      [],
+    ]);
+    h.compare();
+    h.tried(PASSED);
+    h.push(4);
+    expect([h.until(), ...h.summary()]).toEqual(['completed', 'pending', 3, 'app:3']);
+  });
+});
 
 describe('a commit', () => {
   test('counts as deployed only once its update has completed', () => {

@@ -59,6 +59,7 @@ function master(version = 14) {
       images,
       checkVolumes: async () => undefined,
       tryUpdate: vi.fn(),
+      now: vi.fn(),
       stack: 'shop',
       update: some(s.active()),
       signal,

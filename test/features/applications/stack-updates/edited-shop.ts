@@ -55,6 +55,7 @@ export function editedShop(services: Services = SERVICES, version = 13) {
   const state = createState(CATALOG);
   const facts = new Map<string, object>();
   const sick = new Set<string>();
+  const silent = new Set<string>();
   const machine = { isAlive: true };
   let [now, backups, deployments] = [0, 0, 0];
   function run(draft: object) {
@@ -98,6 +99,7 @@ export function editedShop(services: Services = SERVICES, version = 13) {
       const { specVersion, slots } = task(spec.name);
       const health = (spec.env.BROKEN || sick.has(spec.name)) && CRASHING;
       facts.set(id, { taskId: id, slot: 0, generation: slots[0]?.generation, specVersion, ...HEALTHY, ...health });
+      if (silent.has(spec.name)) facts.delete(id);
     }
   }
   function backUp() {
@@ -176,6 +178,8 @@ export function editedShop(services: Services = SERVICES, version = 13) {
     ...{ state, run, must, send, accept, step, task, active, latest, data, newest, sick, machine },
     ...{ deployment, up, backUp, revert, tick, until },
     now: () => START + now,
+    reports: () => ({ facts: new Map([['n1', { copies: [...facts.values()] }]]), isAlive: () => true }),
+    loseReportsOf: (name: string) => silent.add(name),
     advanceClock: (ms: number) => (now += ms),
     edit: (wanted: Services) => send('stack-update.edit', { deployment: deployment(wanted), request: TIMING }),
     rollBack: (withData = true) => send('stack-update.roll-back', { stack: 'shop', withData }),

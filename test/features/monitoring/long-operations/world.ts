@@ -232,6 +232,7 @@ export class World {
       images,
       checkVolumes: async () => this.volumeProblem,
       tryUpdate: () => Promise.reject(new Error('no trial was requested')),
+      now: () => ({ wall: START + this.now, credibleAgeMs: Infinity }),
       stack: 'shop',
       update,
       signal,

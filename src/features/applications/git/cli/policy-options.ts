@@ -9,6 +9,7 @@ import type { Policy } from '../model.ts';
 
 export interface PolicyOptions extends ScheduleOptions {
   readonly approval?: boolean;
+  readonly try?: boolean;
   readonly window?: number;
   readonly monitor?: number;
   readonly waitTimeout?: number;
@@ -20,6 +21,8 @@ export const policyOptions = (command: Command): Command =>
   command
     .option('--approval', 'deploy a change only after task-org git approve')
     .option('--no-approval', 'deploy without waiting for a person (the default)')
+    .option('--try', 'deploy a change only after it has become healthy on a copy of the data')
+    .option('--no-try', 'deploy without a trial (the default)')
     .option('--schedule <cron>', "deploy only at these times, such as '0 4 * * *'; off deploys at any time")
     .option('--timezone <zone>', 'of the schedule (default: UTC)')
     .option('--window <duration>', 'how long after each time a deployment may still begin (default: 1h)', seconds(1))
@@ -35,13 +38,16 @@ export function policyFrom(options: PolicyOptions): Policy {
   const windowMs = window === undefined ? UPDATE_DEFAULTS.windowMs : window * 1000;
   return {
     ...(approval !== undefined && { approval }),
+    ...(options.try !== undefined && { try: options.try }),
     ...(times !== undefined && { window: times === 'off' ? null : { ...times, windowMs } }),
     ...(monitor !== undefined && { monitorMs: monitor * 1000 }),
     ...(waitTimeout !== undefined && { waitTimeoutMs: waitTimeout * 1000 }),
   };
 }
 
-export function describePolicy({ approval, window }: Policy): string {
+export function describePolicy({ approval, window, try: isTried }: Policy): string {
   const when = window && `within ${formatDuration(window.windowMs)} of ${window.cron} (${window.timezone})`;
-  return [approval && 'after approval', when].filter(Boolean).join(', ') || 'at once';
+  return (
+    [approval && 'after approval', isTried && 'after a trial on a copy', when].filter(Boolean).join(', ') || 'at once'
+  );
 }

@@ -100,6 +100,7 @@ export function stackCommands(group: Command): void {
     .addOption(
       new Option('--reset', "use the repository's settings again").conflicts([
         'approval',
+        'try',
         'schedule',
         'monitor',
         'waitTimeout',

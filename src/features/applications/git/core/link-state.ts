@@ -36,6 +36,12 @@ export const policyOf = (state: ClusterState, link: Link): Policy => ({
   ...link.policy,
 });
 
+/** The question of a stack whose commit could not be tried. */
+export const WITHOUT_TRIAL = 'an approval deploys it without a trial, and task-org git sync tries again';
+
+export const wantsTrial = (state: ClusterState, link: Link): boolean =>
+  policyOf(state, link).try === true && !link.approval?.answered.includes(digestOf(WITHOUT_TRIAL));
+
 /** Whether the master has to compare the stack with git's files. */
 export const needsComparison = (state: ClusterState, stack: string, link: Link): boolean =>
   link.comparedRevision !== revisionOf(state, stack) &&

@@ -36,6 +36,7 @@ import {
   isDown,
   revisionOf,
   saveLink,
+  WITHOUT_TRIAL,
   withoutRetry,
   withoutVerdict,
   withRetry,
@@ -217,6 +218,14 @@ function followUpdate(change: Change, stack: string, link: Link, update: Update)
   const isLatest = link.latest.digest === after.digest;
   if (isLatest && update.isAfterError)
     saveLink(change, stack, withRetry({ ...next, ...settled }, update.reason, change.at));
+  else if (isLatest && update.trial?.outcome === 'not-tried')
+    saveLink(change, stack, {
+      ...next,
+      ...settled,
+      state: 'held',
+      reason: '',
+      questions: [update.reason, WITHOUT_TRIAL],
+    });
   else if (!isLatest || isOpen) saveLink(change, stack, followLatest(next));
   else if (hasFailed)
     saveLink(change, stack, { ...next, ...settled, state: 'failed', reason: fitted(outcomeOf(update)) });

@@ -6,6 +6,7 @@ import { sameValue } from '#core/state/stable.ts';
 import type { Change } from '#core/state/types.ts';
 import { Closed, Whole } from '#model/record-schemas.ts';
 import { presentRevision } from '#features/applications/compose/core.ts';
+import { abandonTrial } from '#features/applications/stack-updates/core.ts';
 import { Commit } from '#features/applications/stack-updates/model.ts';
 import {
   FoundStack,
@@ -107,6 +108,7 @@ function linkStack(change: Change, scan: Scan, { stack, digest, ...place }: Foun
   if (digest !== link.latest.digest) {
     const { approval: _, ...next } = { ...link, latest: { digest, commit } };
     saveLink(change, stack, link.state === 'deploying' ? next : followLatest(next));
+    abandonTrial(change, stack, 'a newer commit has arrived');
   } else if (scan.comparesAgain.includes(link.retry ? 'invalid' : link.state) || link.isClaimed !== before.isClaimed) {
     const { comparedRevision: _, ...next } = link;
     saveLink(change, stack, next);

@@ -78,7 +78,8 @@ function questionsAboutTasks(state: ClusterState, stack: string, link: Link, fou
       `Docker has this project on ${underDocker.join(', ')}, and it would start without that data; run task-org adopt ${stack} there first`,
     Boolean(pausedUpdate(state, stack)?.applied?.backups.length) &&
       'its last update is paused, and may have converted the data',
-    irreversible !== undefined && `${irreversible}, so it would be deployed as by up, without a rollback of the stack`,
+    irreversible !== undefined &&
+      `${irreversible}, so it would be deployed as by up, without ${policyOf(state, link).try ? 'a trial or ' : ''}a rollback of the stack`,
     privilege !== undefined &&
       `it needs more rights than a push has: ${privilege} (once it runs with them, task-org git grant ${stack} lets later commits keep them)`,
     ...(found.otherNames ?? []).map(

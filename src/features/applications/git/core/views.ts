@@ -27,7 +27,8 @@ const describeRetry = ({ latest }: Link, reason: string): string =>
 function adviseOnFailure(state: ClusterState, stack: string, { latest }: Link): string {
   if (pausedUpdate(state, stack)) return `task-org compose -p ${stack} update --status`;
   const last = endedUpdates(state, stack).findLast(({ edit }) => edit?.commit?.id === latest.commit.id);
-  const isUntested = last?.state === 'skipped' || last?.attempt === UPDATE_LIMITS.attempts;
+  const isUntested =
+    (last?.state === 'skipped' && last.trial?.outcome !== 'failed') || last?.attempt === UPDATE_LIMITS.attempts;
   return `${isUntested ? 'remove the cause' : 'push a correction or revert the commit'}; to try it again: task-org git retry ${stack}`;
 }
 

@@ -10,7 +10,7 @@ import { RETRIES_VERSION, UPDATE_DEFAULTS } from '#features/applications/stack-u
 import { whyWaiting } from '#features/applications/stack-updates/service.ts';
 import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { hasServices, policyOf, revisionOf, windowAt } from '../core/link-state.ts';
+import { hasServices, policyOf, revisionOf, wantsTrial, windowAt } from '../core/link-state.ts';
 import { deployCommit, recordVerdict } from '../core/links.ts';
 import { decide } from '../core/verdict.ts';
 import { sealDifference } from '../credentials.ts';
@@ -95,7 +95,12 @@ function updateOf({ api }: Round, link: Link) {
   const { approval } = link;
   const { monitorMs, waitTimeoutMs, window } = { ...UPDATE_DEFAULTS, ...policyOf(api.driver.peer.state(), link) };
   const windowEnd = window && !approval?.now ? windowAt(window, api.clock.wall())?.closesAt : undefined;
-  const request = { monitorMs, waitTimeoutMs, ...(approval?.force && { force: true }) };
+  const request = {
+    monitorMs,
+    waitTimeoutMs,
+    ...(approval?.force && { force: true }),
+    ...(wantsTrial(api.driver.peer.state(), link) && { try: true }),
+  };
   return { request, ...(windowEnd !== undefined && { windowEnd }) };
 }
 

@@ -5,6 +5,7 @@ import { Null } from '#model/record-schemas.ts';
 import { type ApiContext, commitAndApply, expectOk, expectVersion, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { StackParams } from '#features/applications/compose/schemas.ts';
+import { expectPrecautions } from '#features/applications/stack-updates/service.ts';
 import { principalOf, webhookRoutes } from '#features/cluster/api-access/service.ts';
 import { approve, importLink, setPolicy, unlink } from '../core/links.ts';
 import { putRepository, removeRepository, requestPoll } from '../core/repositories.ts';
@@ -46,6 +47,7 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
     const what = `repository ${name}`;
     await current(what);
     if (change.variables ?? change.envFiles) expectVersion(api, GRANTS_VERSION, "a repository's variables");
+    expectPrecautions(api, change.policy);
     const before = isNew ? failedAddition(state(), name) : findRepository(name);
     const replaces = before && fetchStates.get(state(), name)?.version;
     const repository = await withChange(api, name, before, change);
@@ -126,6 +128,7 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
       body: fields({ policy: Null(Policy) }),
     }),
     ({ params: { name: stack }, body: { policy } }) => {
+      expectPrecautions(api, policy ?? {});
       checkPolicy(policy ?? {}, api.clock.wall());
       return commit(`stack ${stack}`, setPolicy.create(metaOf(api), { stack, policy }));
     },
@@ -140,6 +143,9 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
     route('admin', "Import a stack's link from an export; an existing one is kept", Done, {
       body: fields({ stack: StackParams.properties.name, link: Type.Omit(Link, ['difference']) }),
     }),
-    ({ body }) => commit(`stack ${body.stack}`, importLink.create(metaOf(api), body)),
+    ({ body }) => {
+      expectPrecautions(api, body.link.policy);
+      return commit(`stack ${body.stack}`, importLink.create(metaOf(api), body));
+    },
   );
 }

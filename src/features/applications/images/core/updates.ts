@@ -16,6 +16,7 @@ import {
   UPDATE_CHECKS_SINCE as since,
   type UpdateView,
 } from '../model.ts';
+import { imageSightings, noteSighting } from './sightings.ts';
 
 const KEY = 'cluster';
 const OVERDUE_MS = 3_600_000;
@@ -61,6 +62,8 @@ export const recordCheck = defineCommand({
     if ('digest' in outcome) {
       const foundIndex = old.found?.digest === outcome.digest ? old.foundIndex : index;
       imageChecks.put(change, reference, { at, found: outcome, foundIndex, failuresInRow: 0 });
+      if (outcome.different.length > 0 || imageSightings.get(state, reference))
+        noteSighting(change, reference, outcome.same);
     } else imageChecks.put(change, reference, { ...old, at, failure: outcome, failuresInRow: old.failuresInRow + 1 });
     const used = new Set([...state.tasks.values()].map(({ spec }) => normalizeImage(spec.image)));
     for (const id of [...imageChecks.all(state).keys()].sort()) if (!used.has(id)) imageChecks.delete(change, id);

@@ -20,6 +20,7 @@ import {
   removeStack,
 } from '#features/applications/compose/core.ts';
 import { STACK_LIMITS, StackName, stacks } from '#features/applications/compose/model.ts';
+import { noteSighting } from '#features/applications/images/core.ts';
 import {
   activeUpdates,
   Commit,
@@ -29,6 +30,7 @@ import {
   editedSpecs,
   endedUpdates,
   Reason,
+  TRIALS_VERSION,
   StoredSchedule,
   stackUpdates,
   UPDATES_VERSION as since,
@@ -37,6 +39,7 @@ import {
   UpdateState,
   updateSchedules,
   isAt,
+  Waiting,
 } from '../model.ts';
 import { ApplyStep, applyVersions } from './apply.ts';
 import {
@@ -60,8 +63,9 @@ import {
   whyNotRestorable,
 } from './plan.ts';
 import { dataElsewhere } from './reach.ts';
-import { adviseOnElsewhere } from './text.ts';
+import { adviseOnElsewhere, describeWaiting } from './text.ts';
 import { FailStep, fail, holdOtherVersions, markFailed, PulledStep, revert, save } from './transitions.ts';
+import { needsTrial, recordTrial, TriedStep } from './trials.ts';
 
 const UNDER_WAY = refused('refused', 'an update of it is under way; follow it with --status');
 
@@ -212,9 +216,9 @@ export const fireSchedule = defineCommand({
     const schedule = updateSchedules.get(change.state, stack);
     if (schedule?.nextAt !== dueAt) return refused('stale', 'the schedule was changed meanwhile');
     updateSchedules.put(change, stack, { ...schedule, nextAt });
-    const { monitorMs, waitTimeoutMs, windowMs } = schedule;
+    const { cron: _cron, timezone: _timezone, nextAt: _nextAt, windowMs, ...request } = schedule;
     if (change.at < dueAt + windowMs && pausedUpdate(change.state, stack) === undefined)
-      begin(change, stack, { monitorMs, waitTimeoutMs }, dueAt + windowMs);
+      begin(change, stack, request, dueAt + windowMs);
     return OK;
   },
 });
@@ -235,8 +239,16 @@ const Step = Type.Union([
   // This step exists since version 13, and `isAfterError` since version 14.
   Closed({ action: Type.Literal('postpone'), reason: Reason, isAfterError: Type.Optional(Type.Literal(true)) }),
   Closed({ action: Type.Literal('end'), state: UpdateState, reason: Reason }),
+  // These two steps exist since version 14.
+  TriedStep,
+  Closed({ action: Type.Literal('wait'), waiting: Waiting }),
 ]);
 export type Step = Static<typeof Step>;
+
+function recordPulled(change: Change, step: Static<typeof PulledStep>): ApplyResult {
+  noteSighting(change, step.reference, step.fingerprints);
+  return holdOtherVersions(change, step);
+}
 
 export function advance(change: Change, stack: string, update: Update, step: Step): ApplyResult {
   const { by, at } = change;
@@ -244,9 +256,20 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
   const served = (reason: string) => applied && { applied: { served: reason, ...applied } };
   switch (step.action) {
     case 'apply':
-      return applyVersions(change, stack, update, step);
+      return needsTrial(change.state, stack, update) && update.passed === undefined
+        ? refused('refused', 'the new version has not passed its trial')
+        : applyVersions(change, stack, update, step);
     case 'pulled':
-      return holdOtherVersions(change, step);
+      return recordPulled(change, step);
+    case 'tried':
+      return recordTrial(change, stack, update, step);
+    case 'wait':
+      return save(change, stack, {
+        ...update,
+        state: 'unchanged',
+        reason: describeWaiting(step.waiting),
+        waiting: step.waiting,
+      });
     case 'progress':
       return save(change, stack, { ...update, reason: step.reason }, false);
     case 'served':
@@ -316,6 +339,8 @@ export const advanceUpdate = defineCommand({
     return claimOf(stack, dataElsewhere(state, [...changed, ...editedTasks(state, stack)]));
   },
   apply: (change, { stack, step, ...target }) => {
+    // The tag has moved even if the update was cancelled during the pull.
+    if (step.action === 'pulled' && clusterSupports(change.state, TRIALS_VERSION)) return recordPulled(change, step);
     const update = activeUpdates.get(change.state, stack);
     return update && isAt(update, target)
       ? advance(change, stack, update, step)

@@ -176,7 +176,8 @@ function failedRollout(view: View): Step | undefined {
 
 function judgeNewVersions(view: View): Step | undefined {
   const { ctx, update, applied, tasks, elapsed } = view;
-  const { monitorMs, waitTimeoutMs } = update.request;
+  const { monitorMs } = update.request;
+  const waitTimeoutMs = Math.max(update.request.waitTimeoutMs, 2 * (update.trial?.startMs ?? 0));
   const isStarting = update.state === 'starting';
   const isClosed = isStarting && !applied.isRolling;
   const served = isClosed && applied.served === undefined ? whyServed(view) : undefined;

@@ -10,7 +10,7 @@ import { backupOf, type DataSetId, dataSetOf } from '#model/backups.ts';
 import { currentPins } from '#model/image-pin.ts';
 import { isTag } from '#model/image-reference.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
-import { isOffsiteOnly, keepsLayer } from '#model/task-spec.ts';
+import { isOffsiteOnly, keepsLayer, type TaskSpec } from '#model/task-spec.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { writtenPaths, uncoveredPaths, lacksRoomForBranches } from '#features/applications/rolling-updates/core.ts';
 import { type Applied, activeUpdates, endedUpdates, stackUpdates, type Update } from '../model.ts';
@@ -37,6 +37,8 @@ export function isStopped(state: ClusterState, stack: string): boolean {
 }
 
 export const serviceName = ({ spec }: TaskRecord): string => spec.service ?? spec.name;
+
+export const fingerprintsOf = (spec: TaskSpec): string[] => currentPins(spec).map(({ fingerprint }) => fingerprint);
 
 export function definitionOf(state: ClusterState, stack: string): string {
   const lent = activeUpdates.get(state, stack)?.lent;

@@ -1,5 +1,7 @@
+import { formatDuration } from '#model/human-units.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
-import { type Applied, type Commit, changedTasks, type Update } from '../model.ts';
+import type { TrialResult } from '#model/task-copy.ts';
+import { type Applied, type Commit, changedTasks, fitted, type Update, type Waiting } from '../model.ts';
 
 const NAMES_SHOWN = 3;
 
@@ -25,6 +27,27 @@ export function adviseOnElsewhere(stack: string, { backups: own, elsewhere }: Ap
 
 export const describeCommit = ({ id, subject }: Commit): string => `commit ${id.slice(0, 7)} "${subject}"`;
 
+const roughly = (ms: number): string => formatDuration(Math.max(1, Math.round(ms / 1000)) * 1000);
+const timeOf = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`;
+
+export function describeTrial(stack: string, { outcome, reason, service, startMs = 0 }: TrialResult): string {
+  const why = fitted(reason, 3 / 4);
+  if (outcome === 'passed') return `the trial has passed: the copy was healthy after ${roughly(startMs)}`;
+  if (outcome === 'not-tried') return `the new version could not be tried: ${why}`;
+  return `${service ?? 'the new version'} failed in the trial on a copy (${why}); its output: task-org try ${stack} --logs`;
+}
+
+/** How long clients have to wait, judging by the trial. Empty without a trial. */
+export const describeExpectation = (trial: TrialResult | undefined): string =>
+  trial?.startMs === undefined
+    ? ''
+    : `; after its trial, expect it to be closed for about ${roughly(trial.startMs)}, plus the time of its backups`;
+
+export function describeWaiting({ services }: Waiting): string {
+  const last = Math.max(...services.map(({ until }) => until));
+  return `it waits until ${timeOf(last)}, when the new version of ${listed(services.map(({ service }) => service))} has the minimum age`;
+}
+
 /** Describes an update in one or two sentences, for events, alerts, the command line and the page. */
 export function describeUpdate(stack: string, update: Update): string {
   const { state, reason, applied, rollback, edit } = update;
@@ -43,7 +66,7 @@ export function describeUpdate(stack: string, update: Update): string {
       return `${prefix} ${reason || (edit ? 'checking its new files' : 'looking for newer images')}`;
     case 'starting':
       if (applied?.newBackup !== undefined) return `${prefix} backing up the data of the new version of ${what}`;
-      return `${prefix} starting the new version of ${what}${applied?.isRolling || applied?.served ? '' : ', closed to clients'}`;
+      return `${prefix} starting the new version of ${what}${applied?.isRolling || applied?.served ? '' : `, closed to clients${describeExpectation(update.trial)}`}`;
     case 'monitoring':
       return `${prefix} the new version of ${what} serves clients, and is being monitored`;
     case 'reverting':
@@ -75,11 +98,29 @@ export function adviseAfter(stack: string, update: Update): string {
     state === 'rolled-back' && added.length > 0 && `Any data of the added ${listed(added)} is kept: task-org volume ls`;
   return [
     adviseOnStack(stack, update),
+    adviseOnTrial(stack, update),
+    adviseOnWaiting(stack, update),
     leftData,
     elsewhere && adviseOnElsewhere(stack, applied, rollback !== undefined),
   ]
     .filter(Boolean)
     .join('. ');
+}
+
+/** The link of a commit has its own advice. */
+function adviseOnTrial(stack: string, { state, trial, edit, isScheduled }: Update): string | undefined {
+  const update = `task-org compose -p ${stack} update`;
+  if (state !== 'skipped' || edit?.commit !== undefined) return undefined;
+  if (trial?.outcome === 'failed' && edit === undefined) return `To try this version again: ${update} --try --retry`;
+  if (trial?.outcome !== 'not-tried') return undefined;
+  return `To update without a trial, ${isScheduled ? `run ${update}, or set the schedule again without --try` : 'leave out --try'}`;
+}
+
+function adviseOnWaiting(stack: string, { waiting, request }: Update): string | undefined {
+  if (waiting === undefined) return undefined;
+  const hasRestarted = waiting.services.some(({ until }) => until > waiting.since + (request.minAgeMs ?? 0));
+  const history = `It has waited since ${timeOf(waiting.since)}, as the wait begins anew when a tag moves or a clock is wrong. `;
+  return `${hasRestarted ? history : ''}To update now: task-org compose -p ${stack} update`;
 }
 
 function adviseOnStack(stack: string, { state, applied, rollback }: Update): string | undefined {

@@ -69,7 +69,8 @@ export function save(change: Change, stack: string, next: Update, hasMoved = tru
     for (const { set, root } of applied?.backups ?? []) disownBackup(change, set, root);
   const { history = [], failed = [] } = stackUpdates.get(change.state, stack) ?? {};
   // Repeated updates that changed nothing replace each other, so that they do not push real updates out of the history.
-  const isRepeat = (one: Update): boolean => one.state === state && !applied && history.at(-1) === one;
+  const isRepeat = (one: Update): boolean =>
+    one.state === state && !applied && one.trial?.outcome !== 'failed' && history.at(-1) === one;
   const earlier = history.filter((one) => one.id !== update.id && !isRepeat(one));
   const proven = state === 'completed' ? fingerprintsOf(update.changes) : [];
   stackUpdates.put(change, stack, {
@@ -81,7 +82,11 @@ export function save(change: Change, stack: string, next: Update, hasMoved = tru
 
 const fingerprintsOf = (changes: Update['changes']): string[] => changes.flatMap(({ fingerprints }) => fingerprints);
 
-export function markFailed(change: Change, stack: string, changes: Update['changes']): void {
+export function markFailed(
+  change: Change,
+  stack: string,
+  changes: readonly { readonly fingerprints: readonly string[] }[],
+): void {
   const { history = [], failed = [] } = stackUpdates.get(change.state, stack) ?? {};
   const group = [...new Set(changes.flatMap(({ fingerprints }) => fingerprints.slice(0, 1)))];
   if (changes.length > 0 && failedAmong(change.state, stack, group).length === 0)

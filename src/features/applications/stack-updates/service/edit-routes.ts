@@ -28,11 +28,14 @@ import {
   UpdateRequest,
   UpdateView,
 } from '../model.ts';
-import { viewUpdate } from './routes.ts';
+import { expectPrecautions, viewUpdate } from './routes.ts';
 
 // The two ways to deploy a stack, as updates. They take the same bodies, without the options that start or stop services.
 
-const Options = Closed({ ...Type.Partial(Timing).properties, force: UpdateRequest.properties.force });
+const Options = Closed({
+  ...Type.Partial(Timing).properties,
+  ...Type.Pick(UpdateRequest, ['force', 'try']).properties,
+});
 const OPTIONS = { update: Type.Optional(Options) };
 const BEGUN = {
   update: Type.Optional(Type.Object(UpdateView.properties, { description: 'absent if no container changes' })),
@@ -63,6 +66,7 @@ export function editRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfer
     deploy: (handover: Handover) => Promise<T>,
   ): Promise<T & { update?: UpdateView }> {
     expectVersion(api, EDITS_VERSION, 'an update with new files');
+    expectPrecautions(api, options);
     const { monitorMs, waitTimeoutMs } = UPDATE_DEFAULTS;
     let id: string | undefined;
     const command: Handover['command'] = (deployment) => {

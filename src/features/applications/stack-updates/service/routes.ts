@@ -1,4 +1,4 @@
-import { Type } from 'typebox';
+import { type Static, Type } from 'typebox';
 import type { ClusterState } from '#core/state/types.ts';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -14,8 +14,10 @@ import { reversibleUpdate, serviceName, servicesOf, whyExcluded } from '../core/
 import {
   activeUpdates,
   endedUpdates,
+  type Precautions,
   Schedule,
   Timing,
+  TRIALS_VERSION,
   UPDATE_DEFAULTS,
   UPDATES_VERSION,
   type Update,
@@ -28,12 +30,23 @@ import { adviseAfter, describeUpdate } from '../core/text.ts';
 import { whyNotUndoable } from '../core/edits.ts';
 
 export function viewUpdate(stack: string, update: Update, isLatest: boolean): UpdateView {
-  const { id, state, startedAt, isScheduled, changes, applied, edit } = update;
+  const { id, state, startedAt, isScheduled, changes, applied, edit, trial, waiting } = update;
   const summary = [describeUpdate(stack, update), isLatest && adviseAfter(stack, update)].filter(Boolean).join('. ');
   const backups = (applied?.backups ?? []).map(({ set, root }) => ({ set, id: root }));
   const edits = edit?.changes.filter(({ service }) => service !== '');
   const files = edits && { edits, ...(edit?.commit && { commit: edit.commit }) };
-  return { id, state, summary, startedAt, isScheduled, changes, backups, ...files };
+  return {
+    id,
+    state,
+    summary,
+    startedAt,
+    isScheduled,
+    changes,
+    backups,
+    ...files,
+    ...(trial && { trial }),
+    ...(waiting && { waiting }),
+  };
 }
 
 function viewUpdates(state: ClusterState, stack: string): UpdatesView {
@@ -73,8 +86,13 @@ function expectServices(state: ClusterState, stack: string, names: readonly stri
   }
 }
 
+export function expectPrecautions(api: ApiContext, options: Static<typeof Precautions> = {}): void {
+  if (options.try !== undefined) expectVersion(api, TRIALS_VERSION, 'a trial of an update');
+  if (options.minAgeMs !== undefined) expectVersion(api, TRIALS_VERSION, 'a minimum age of images');
+}
+
 const timing = Type.Partial(Timing).properties;
-const StartBody = Closed({ ...UpdateRequest.properties, ...timing });
+const StartBody = Closed({ ...Type.Omit(UpdateRequest, ['minAgeMs']).properties, ...timing });
 const ScheduleBody = Closed({ ...Type.Partial(Schedule).properties, cron: Schedule.properties.cron });
 const RollbackBody = Closed({
   withData: Type.Optional(Type.Boolean({ description: 'also restore the data; newer data is kept as a branch' })),
@@ -102,6 +120,7 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
     route('operator', "Begin to update a stack's images", UpdatesView, { params, body: StartBody }),
     ({ params: { name }, body }) =>
       change(name, () => {
+        expectPrecautions(api, body);
         expectServices(state(), name, body.services ?? []);
         return beginUpdate.create(metaOf(api), { stack: name, request: { ...defaults, ...body } });
       }),
@@ -116,6 +135,7 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
     '/stacks/:name/updates/schedule',
     route('operator', "Update a stack's images on a schedule", UpdatesView, { params, body: ScheduleBody }),
     ({ params: { name }, body }) => {
+      expectPrecautions(api, body);
       const schedule = { ...defaults, windowMs, timezone: 'UTC', ...body };
       const nextAt = firstFiring(schedule, api.clock.wall());
       return change(name, () =>

@@ -9,21 +9,25 @@ import { currentPins, imageFor, releasePins, replacesImage } from '#model/image-
 import { normalizeImage } from '#model/image-reference.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { hasEnded, isActive, type TaskRecord } from '#model/records.ts';
+import type { TrialResult } from '#model/task-copy.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf, retrying, settleAll } from '#services/api/context.ts';
 import { replaceData } from '#services/api/replace-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
+import { firstSeenAt, imageSightings } from '#features/applications/images/core.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import { advanceUpdate, type Step, targetOf } from '../core/commands.ts';
 import { editedTasks, namesWith } from '../core/edits.ts';
 import { isHealthy, isStarting } from '../core/health.ts';
 import { needsPolicy } from '../core/lent-policies.ts';
+import { type Now, waitingFor } from '../core/minimum-age.ts';
 import {
   dataSetsIn,
   definitionOf,
   failedAmong,
+  fingerprintsOf,
   isStopped,
   serviceName,
   servicesOf,
@@ -35,19 +39,31 @@ import {
   writesData,
 } from '../core/plan.ts';
 import { dataElsewhere, isTunnel } from '../core/reach.ts';
+import { describeExpectation } from '../core/text.ts';
+import { isTrialDue, type Versions } from '../core/trials.ts';
 import { activeUpdates, type Edit, endedUpdates, fitted, isAt, RETRIES_VERSION, type Update } from '../model.ts';
-import type { TryUpdate } from './trial.ts';
 import { takeTurn } from './turns.ts';
 import type { CheckVolumes } from './volume-check.ts';
 import { reportsOf, whyWaiting } from './waiting.ts';
 
 // The steps of an update that pull images or stop the stack. The master runs them, and a new master runs them again.
 
+/** Runs a stack's next version on a copy of its data. It removes the copy before it settles, also when `signal` aborts. */
+export type TryUpdate = (trial: {
+  readonly stack: string;
+  /** The stack's whole set of specs after the update, with pins, as they would be stored. */
+  readonly specs: readonly TaskSpec[];
+  readonly waitTimeoutMs: number;
+  onProgress(text: string): void;
+  readonly signal: AbortSignal;
+}) => Promise<TrialResult>;
+
 export interface Work {
   readonly api: ApiContext;
   readonly images: ImageService['operations'];
   readonly checkVolumes: CheckVolumes;
   readonly tryUpdate: TryUpdate;
+  readonly now: () => Now;
   readonly stack: string;
   readonly update: Update;
   readonly signal: AbortSignal;
@@ -81,14 +97,15 @@ export async function report(work: Work, text: string): Promise<void> {
 }
 
 /** False once the update has moved on, as under another master. */
-export const isCurrent = ({ api, stack, update }: Work): boolean =>
+const isCurrent = ({ api, stack, update }: Work): boolean =>
   isAt(activeUpdates.get(api.driver.peer.state(), stack), update);
+
+export const isDue = (work: Work): boolean =>
+  work.api.driver.peer.leader() === work.api.driver.peer.self && isCurrent(work);
 
 function expectCurrent(work: Work): void {
   if (!isCurrent(work)) throw new TaskOrgError('refused', 'the update has moved on');
 }
-
-const fingerprintsOf = (spec: TaskSpec): string[] => currentPins(spec).map(({ fingerprint }) => fingerprint);
 
 /** Pulls the images, and returns the specs whose version differs. */
 async function pullImages(work: Work, tasks: readonly TaskRecord[]) {
@@ -100,15 +117,14 @@ async function pullImages(work: Work, tasks: readonly TaskRecord[]) {
     warnings.push(...(await images.pull({ image }, () => {}, signal, { keepsHeldPins: true })).warnings);
     for (const { spec } of users) {
       const next = await api.images.resolve(spec, { ...spec, imagePins: releasePins(spec.imagePins ?? []) });
-      if (!replacesImage(spec, next)) continue;
-      specs.push(next);
+      const [reference, fingerprints, state] = [normalizeImage(image), fingerprintsOf(next), api.driver.peer.state()];
+      // A tag that returns to the running version withdraws the newer one, whose age must then stop counting.
+      const hasReturned =
+        imageSightings.get(state, reference) && firstSeenAt(state, reference, fingerprints) === undefined;
+      if (replacesImage(spec, next)) specs.push(next);
+      else if (!hasReturned) continue;
       const builtAt = Math.max(0, ...currentPins(next).map((pin) => pin.builtAt));
-      await propose(work, {
-        action: 'pulled',
-        reference: normalizeImage(image),
-        fingerprints: fingerprintsOf(next),
-        builtAt,
-      });
+      await propose(work, { action: 'pulled', reference, fingerprints, builtAt });
     }
   }
   return { specs, warnings };
@@ -162,7 +178,7 @@ export async function backUpNewData(work: Work): Promise<undefined> {
 }
 
 /** Pulls only the images that no machine has, as a deployment would. */
-async function prepareEdit(work: Work, edit: Edit): Promise<string | undefined> {
+async function prepareEdit(work: Work, edit: Edit): Promise<Versions | string | undefined> {
   const { api, images, stack, signal } = work;
   const { state } = api.driver.peer;
   const basis = stackVersion(state(), stack);
@@ -183,18 +199,27 @@ async function prepareEdit(work: Work, edit: Edit): Promise<string | undefined> 
   if (replacing.length > 0) await report(work, 'copying the images to its machines');
   const problem = await deliverImages(work, replacing);
   if (problem !== undefined) return void (await end(work, 'skipped', problem));
-  if (edit.commit !== undefined) await takeTurn(api, stack, signal);
-  // An earlier master may have stopped the stack. Its services would otherwise count as stopped by the user.
-  if (servicesOf(state(), stack).some(({ id }) => replacementOf(state(), id))) return 'its services are starting again';
-  return isStopped(state(), stack) ? 'it is stopped' : await applyVersions(work, specs, basis);
+  return isStopped(state(), stack) ? 'it is stopped' : { specs, basis };
 }
 
-/** Pulls and applies the new images, or the edit. Returns an obstacle if the caller has to try again later. */
-export async function prepare(work: Work): Promise<string | undefined> {
+/** Stops the stack if it has data, and records the new versions. Returns an obstacle if the caller has to try again later. */
+export async function deploy(work: Work, versions: Versions): Promise<string | undefined> {
+  const { api, stack, update, signal } = work;
+  const { state } = api.driver.peer;
+  if (isTrialDue(state(), stack, versions)) return 'the stack was changed';
+  if (update.edit === undefined) return await applyVersions(work, versions);
+  if (update.edit.commit !== undefined) await takeTurn(api, stack, signal);
+  // An earlier master may have stopped the stack. Its services would otherwise count as stopped by the user.
+  if (servicesOf(state(), stack).some(({ id }) => replacementOf(state(), id))) return 'its services are starting again';
+  return isStopped(state(), stack) ? 'it is stopped' : await applyVersions(work, versions);
+}
+
+/** Pulls the new images, or those of the edit. Returns the versions, an obstacle, or undefined if the update has ended. */
+export async function prepare(work: Work): Promise<Versions | string | undefined> {
   const { api, stack, update } = work;
   if (update.edit !== undefined) return await prepareEdit(work, update.edit);
   const { state } = api.driver.peer;
-  const { services, retry } = update.request;
+  const { services, retry, minAgeMs } = update.request;
   const basis = stackVersion(state(), stack);
   const wanted = servicesOf(state(), stack).filter(
     (task) => task.spec.service && (services?.includes(task.spec.service) ?? true) && whyExcluded(task) === undefined,
@@ -212,9 +237,12 @@ export async function prepare(work: Work): Promise<string | undefined> {
       : end(work, 'skipped', `${why}, and compose update ${waiting.join(' ')} updates the others without it`)));
   }
   if (specs.length === 0) return void (await end(work, 'unchanged', warnings.join('; ')));
+  // The versions that are old enough wait too, for the same reason.
+  const waiting = minAgeMs === undefined ? undefined : waitingFor(state(), stack, specs, minAgeMs, work.now());
+  if (waiting !== undefined) return void (await propose(work, { action: 'wait', waiting }));
   await report(work, 'copying the images to its machines');
   const problem = await deliverImages(work, specs);
-  return problem === undefined ? await applyVersions(work, specs, basis) : void (await end(work, 'skipped', problem));
+  return problem === undefined ? { specs, basis } : void (await end(work, 'skipped', problem));
 }
 
 /** Throws if the backups would fail for lack of space, so that a commit which is tried again does not stop its stack in vain. */
@@ -237,7 +265,7 @@ const isRetriedCommit = ({ api, stack, update, stops }: Work): boolean =>
   update.edit?.commit !== undefined &&
   (stops.count > 0 || update.attempt > 1 || endedUpdates(api.driver.peer.state(), stack).at(-1)?.isAfterError === true);
 
-async function applyVersions(work: Work, specs: readonly TaskSpec[], basis: string): Promise<string | undefined> {
+async function applyVersions(work: Work, { specs, basis }: Versions): Promise<string | undefined> {
   const { api, stack, update } = work;
   const { state } = api.driver.peer;
   const running = (): TaskRecord[] => servicesOf(state(), stack).filter(({ desired }) => desired === 'running');
@@ -269,7 +297,10 @@ async function applyVersions(work: Work, specs: readonly TaskSpec[], basis: stri
     ended: namesOf(running().filter(hasEnded)),
   };
   if (step.isRolling) return void (await propose(work, step));
-  await report(work, 'stopping it, and backing up its data');
+  await report(
+    work,
+    `stopping it, and backing up its data${describeExpectation(activeUpdates.get(state(), stack)?.trial)}`,
+  );
   if (running().some((task) => needsPolicy(state(), task))) await propose(work, { action: 'lend' });
   expectCurrent(work);
   const tasks = tasksNamed(state(), step.tasks);
