@@ -1,6 +1,7 @@
 import type { NodeId } from '#model/ids.ts';
 import { isAffected } from '#model/machine-faults.ts';
 import type { TieBreakerFact } from '#model/tie-breaker.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { isPaired, mayClaim } from '../consensus/take-over.ts';
 import { VOTER_GROW_MS, type VoterCandidate } from '../consensus/voters.ts';
 import type { MasterContext } from './types.ts';
@@ -60,7 +61,9 @@ export function claimDelayMs(state: ClusterState, self: NodeId, partner: NodeId)
     volumes.filter((data) => data.kind === 'replicated' && data.inSync.includes(node)).length;
   if (inSyncOn(self) < inSyncOn(partner)) return CLAIM_DELAY_MS.volumes;
   if (inSyncOn(self) > inSyncOn(partner)) return 0;
-  const slotsOn = (node: NodeId): number => state.assignments.get(node)?.size ?? 0;
+  const slotsOn = (node: NodeId): number =>
+    [...(state.assignments.get(node)?.values() ?? [])].filter(({ taskId }) => !isCopy(state.tasks.get(taskId)?.spec))
+      .length;
   return slotsOn(self) < slotsOn(partner) ? CLAIM_DELAY_MS.tasks : 0;
 }
 

@@ -3,6 +3,7 @@ import { writtenHostPaths } from '#model/host-access.ts';
 import type { DurationMs, NodeId, TaskId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
+import { isCopy } from '#model/task-copy.ts';
 import {
   type DataDistance,
   DETECTION_MS,
@@ -228,12 +229,13 @@ export function couldGoOn(
   return place(requests, [candidate], { imagesElsewhere: group.map(({ spec }) => spec.image) }).every(({ ok }) => ok);
 }
 
+/** Leaves out temporary copies, which end with their machine. */
 export function runningOn(state: ClusterState, node: NodeId): TaskSlot[] {
   const found: TaskSlot[] = [];
   for (const { taskId, slot } of state.assignments.get(node)?.values() ?? []) {
     const task = state.tasks.get(taskId);
     const record = task?.slots[slot];
-    if (task?.desired === 'running' && record !== undefined) found.push({ task, slot: record });
+    if (task?.desired === 'running' && !isCopy(task.spec) && record !== undefined) found.push({ task, slot: record });
   }
   return found.sort((a, b) => a.task.acceptedIndex - b.task.acceptedIndex || a.slot.slot - b.slot.slot);
 }

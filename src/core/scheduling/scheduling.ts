@@ -22,6 +22,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { reserved } from '#model/reservations.ts';
 import { addNeeds, NO_NEED } from '#model/needs.ts';
 import { formatBytes } from '#model/human-units.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { NOMINAL_CORES, neededOn, roomLeftOn, roomOf } from './room.ts';
 
 // Chooses a machine for each slot (one instance of a task): filters, then scores, as in swarmkit's scheduler
@@ -154,12 +155,14 @@ export function reserve(
   { used, replicasOf }: Pick<Candidate, 'used' | 'replicasOf'>,
   { spec, taskId, measured }: Pick<PlacementRequest, 'spec' | 'taskId' | 'measured'>,
 ): void {
+  for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
+  // The room of a temporary copy counts as free, so that it changes no placement. The copy ends when its room is needed.
+  if (isCopy(spec)) return;
   if (measured !== undefined) used.measured = addNeeds(used.measured ?? NO_NEED, measured);
   used.cpus += reserved(spec).cpus;
   used.memoryBytes += reserved(spec).memoryBytes;
   used.gpus += reservedGpus(spec);
   used.replicas += 1;
-  for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
   for (const key of [taskId, stackKey(spec)]) if (key) replicasOf.set(key, (replicasOf.get(key) ?? 0) + 1);
 }
 

@@ -6,6 +6,7 @@ import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { isCopy } from '#model/task-copy.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import { defineRecord } from './descriptors.ts';
 import { taskNamed } from './task-named.ts';
@@ -32,7 +33,7 @@ export const hostPins = defineRecord({
 
 /** An explicit `onNodeLoss: reschedule` declares the paths to be shared storage. */
 export const pinningPaths = (spec: TaskSpec): string[] =>
-  spec.onNodeLoss === 'wait' && spec.mode !== 'global' ? pinningHostPaths(spec) : [];
+  spec.onNodeLoss === 'wait' && spec.mode !== 'global' && !isCopy(spec) ? pinningHostPaths(spec) : [];
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
   pinPaths(change, { task: spec.name, slot, node }, pinningPaths(spec));

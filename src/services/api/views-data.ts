@@ -24,6 +24,7 @@ import { offsiteOnlyError } from '#model/offsite-only.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
+import { isCopy } from '#model/task-copy.ts';
 import type { FeatureViews } from './feature-views.ts';
 import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
@@ -55,7 +56,7 @@ const volumesInUse = (peer: Peer): DataSetId[] =>
 export function allSlotData(peer: Peer): SlotData[] {
   const ids = new Set([...peer.state().dataSets.keys(), ...volumesInUse(peer)]);
   for (const { spec, slots, imageVolumes } of peer.state().tasks.values())
-    if (spec.backup !== undefined || ownDataVolumes(spec).length > 0 || imageVolumes !== undefined)
+    if (!isCopy(spec) && (spec.backup !== undefined || ownDataVolumes(spec).length > 0 || imageVolumes !== undefined))
       for (const { slot } of slots) ids.add(dataSetOf(spec.name, slot));
   const byName = new Intl.Collator('en', { numeric: true });
   return [...ids].sort(byName.compare).map((id) => slotData(peer, id));

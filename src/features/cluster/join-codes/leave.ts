@@ -5,6 +5,7 @@ import { retry } from '#driver/retry.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { type ApiContext, proposeOrThrow } from '#services/api/context.ts';
 import { hasMajorityWithout, isNeededForMajority } from '#services/api/quorum.ts';
 import { whatIfView } from '#services/api/task-data.ts';
@@ -40,7 +41,7 @@ export function obstacles({ driver }: FeatureContext): string[] {
   for (const task of view.state.tasks.values())
     for (const slot of task.slots) {
       const { name, mode, group } = task.spec;
-      if (mode === 'global' || lastHolder(task, slot) !== self) continue;
+      if (mode === 'global' || isCopy(task.spec) || lastHolder(task, slot) !== self) continue;
       const { leftBehind } = dataLocation(view.state, task, slot);
       if (leftBehind.length > 0) found.push(`${name} has no backups, so ${leftBehind.join(', ')} is only here`);
       if (group !== undefined || task.desired !== 'running' || slot.state.kind !== 'assigned') continue;

@@ -22,6 +22,7 @@ import { repositories } from '#features/applications/git/model.ts';
 import { SECRET_TABLES } from '#features/applications/secrets/model.ts';
 import { encrypt } from '#features/applications/secrets/service.ts';
 import { webhooks } from '#features/monitoring/alerts/core.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { rotateKeys } from './core.ts';
 import { type CredentialKind, RotationView } from './schemas.ts';
 
@@ -30,7 +31,7 @@ const WHAT = 'rotation of the keys';
 function outsideCredentials(state: ClusterState): RotationView['credentials'] {
   const secrets = [...SECRET_TABLES.secret.all(state).values()];
   const withEnv = [...state.tasks.values()]
-    .map(({ spec }) => spec)
+    .flatMap(({ spec }) => (isCopy(spec) ? [] : spec))
     .filter(({ env, managed }) => !managed && Object.keys(env).some((name) => !name.startsWith('TASKORG_')));
   const found: Record<CredentialKind, Iterable<string>> = {
     'offsite-target': targets.all(state).keys(),

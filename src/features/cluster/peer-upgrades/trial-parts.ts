@@ -6,12 +6,15 @@ function isWorking({ state, cause, replication }: SlotView): boolean {
   return state === 'running' && cause?.kind !== 'frozen' && !isStalled;
 }
 
-/** Tells whether each runtime, the volume server and each replica works on the machine. A replica that has ended by itself is left out. */
+/**
+ * Tells whether each runtime, the volume server and each replica works on the machine. Temporary copies, and replicas that have ended
+ * by themselves, are left out.
+ */
 export function partsOf({ id, runtimes, faults = [] }: NodeView, tasks: readonly TaskView[]): Map<string, boolean> {
   const parts = new Map(['docker', 'process'].map((kind) => [`the runtime ${kind}`, runtimes.includes(kind)]));
   parts.set('the volume server', !faults.some(({ kind, recovering }) => kind === VOLUME_SERVER_FAULT && !recovering));
-  for (const { name, slots, job } of tasks)
-    for (const slot of slots) {
+  for (const { name, slots, job, copyOf } of tasks)
+    for (const slot of copyOf === undefined ? slots : []) {
       // A job may fail by itself. A replica that cannot start also reads "failed", here or on the machine that it was moved to.
       const hasJobFailed = slot.state === 'failed' && job !== '' && slot.nodeId === id && slot.exitCode !== null;
       if (slot.state !== 'finished' && !hasJobFailed)

@@ -22,6 +22,9 @@ import type { TaskRecord } from '#model/records.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
 import { documentOf } from '#model/task-document-of.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
+import { isCopy } from '#model/task-copy.ts';
+import { isRecord } from '#model/schema-check.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import type { TakenInstant } from '#ports/task-backups.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { replicatesByDefault } from '#services/api/default-replication.ts';
@@ -129,21 +132,32 @@ export interface Scope {
   readonly stack?: string | undefined;
 }
 
+/** Recognizes the record of a temporary copy's stack, and the records that name it as their stack, such as its secrets. */
+function belongsToCopy(state: ClusterState): (record: { key: string; value: unknown }) => boolean {
+  const copies = [...new Set([...state.tasks.values()].flatMap(({ spec }) => (isCopy(spec) ? spec.stack : [])))];
+  return ({ key, value }) =>
+    copies.some((name) => key === `stack/${name}` || (isRecord(value) && value.stack === name));
+}
+
 export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs): ExportView {
   const { peer } = ctx.driver;
   const state = peer.state();
   const inScope = [...state.tasks.values()]
     // A restore must not run a one-off task again.
-    .filter(({ spec }) => !spec.oneOff && (stack === undefined || spec.stack === stack))
+    .filter(({ spec }) => !spec.oneOff && !isCopy(spec) && (stack === undefined || spec.stack === stack))
     .map((one) => withoutHold(state, one));
   if (stack !== undefined && inScope.length === 0)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls' });
   // The master of a restored cluster creates the managed tasks itself.
-  const chosen = (task === undefined ? inScope : [findTask(peer, task)]).filter(({ spec }) => !spec.managed);
+  const chosen = (task === undefined ? inScope : [findTask(peer, task)]).filter(
+    ({ spec }) => !spec.managed && !isCopy(spec),
+  );
   const managedImages = [...state.tasks.values()].flatMap(({ spec }) => (spec.managed && spec.image ? spec.image : []));
+  const isOfCopy = belongsToCopy(state);
   const records = [...state.tables]
     .filter(([prefix]) => state.catalog.records.get(prefix)?.exported)
-    .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })));
+    .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })))
+    .filter((record) => !isOfCopy(record));
   const seeds = [...new Set([...storedShippedSeeds(state), ...needs.seeds])]
     .map((name) => viewSeed(ctx, name))
     .filter(({ root }) => root !== null);

@@ -52,6 +52,8 @@ export const RunInfo = Type.Object({
   replicaId: Type.String({ maxLength: 256 }),
   runtime: Type.Enum(['docker', 'process']),
   job: Type.Optional(JobTask),
+  /** Its task belongs to a temporary copy of a stack, so the run is kept no longer than the task. */
+  isTemporary: Type.Optional(Type.Literal(true)),
   node: NodeIdSchema,
   machine: Name,
   /** The task's log index, the epoch and the generation: they order runs whatever the machines' clocks say. */
@@ -83,8 +85,9 @@ export function expiredRuns<R extends RunUsage>(
 ): R[] {
   const expired = new Set<R>();
   const closed = runs.filter((run) => !run.isOpen);
-  for (const run of closed)
-    if (!isWanted(run.info) && (run.info.job || now - run.info.updatedAt > LOG_LIMITS.removedTaskMs)) expired.add(run);
+  const mayOutliveTask = ({ job, isTemporary, updatedAt }: RunInfo): boolean =>
+    !job && !isTemporary && now - updatedAt <= LOG_LIMITS.removedTaskMs;
+  for (const run of closed) if (!isWanted(run.info) && !mayOutliveTask(run.info)) expired.add(run);
   const ofTasks = runs.filter(({ info }) => !info.job);
   for (const ofSlot of Map.groupBy(ofTasks, ({ info }) => `${info.name} ${info.slot}`).values())
     for (const run of ofSlot.sort((a, b) => compareRuns(a.info, b.info)).slice(0, -LOG_LIMITS.runsPerSlot))

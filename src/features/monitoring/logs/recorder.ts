@@ -5,6 +5,7 @@ import type { ReplicaName } from '#model/generation.ts';
 import type { DesiredReplica, ObservedReplica, ReconcileEvent, ReplicaId } from '#core/reconcile/types.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
+import { isCopy } from '#model/task-copy.ts';
 import type { OutputReader, OutputStart } from '#ports/output-reader.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { jobs } from '#features/compute/jobs/core.ts';
@@ -189,6 +190,7 @@ export class Recorder {
       replicaId: formatReplicaId(replica),
       runtime: spec.runtime,
       ...(job && position >= 0 && { job: { name: job.name, index: job.index, attempt, position } }),
+      ...(isCopy(spec) && { isTemporary: true as const }),
       node: this.#ctx.transport.self,
       machine: this.#ctx.name,
       order: [state.tasks.get(taskId)?.acceptedIndex ?? 0, generation.epoch, generation.g],

@@ -107,6 +107,7 @@ export function createLogService(ctx: FeatureContext): LogService {
       every(REPAIR_EVERY_MS, async () => {
         copier.findRepairs();
         await store.retry();
+        if (store.all().some(({ info }) => info.isTemporary && !isWanted(info))) await prune();
       });
       every(PRUNE_EVERY_MS, prune);
     },

@@ -5,6 +5,7 @@ import { readProcStat } from '#adapters/process/proc-fs.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { NodeResources, ReplicaFact } from '#model/facts.ts';
 import { taskAt } from '#model/task-update.ts';
+import { isCopy } from '#model/task-copy.ts';
 import type { HostMetrics } from '#ports/host.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -49,7 +50,10 @@ export class Sampler {
   async sample(): Promise<Sample[]> {
     const { peer } = this.#ctx.driver;
     const header = { at: Math.floor(this.#ctx.clock.wall()), nodeId: peer.self, node: nodeName(peer, peer.self) };
-    const running = peer.replicas().filter(({ state }) => state === 'running');
+    // The samples of a temporary copy would outlive it.
+    const running = peer
+      .replicas()
+      .filter(({ state, taskId }) => state === 'running' && !isCopy(peer.state().tasks.get(taskId)?.spec));
     const gpus = peer.facts().get(peer.self)?.resources.gpus ?? [];
     const gpuBytes = sum(gpus.map(({ memoryBytes }) => memoryBytes));
     if (gpus.length > 0) await this.#readGpus(running.length > 0);

@@ -8,7 +8,10 @@ it('down waits for a master, and reports any other error at once', async () => {
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   onTestFinished(() => stderr.mockRestore());
   const errors = [...NO_MASTER_CODES, 'busy' as const].map((code) => new TaskOrgError(code, code));
-  const client = { json: () => Promise.reject(errors.shift()) } as unknown as ApiClient;
+  const client = {
+    get: async () => ({ items: [] }),
+    json: () => Promise.reject(errors.shift()),
+  } as unknown as ApiClient;
   await expect(down(client, localOptions({ file: [], projectName: 'notes' }), {})).rejects.toThrow('busy');
   expect(errors).toEqual([]);
 });

@@ -18,7 +18,7 @@ import { findImagesToRemove, removeImages } from './down-images.ts';
 import { keptByDocker, namedData } from './down-volumes.ts';
 import { withImportedBinds } from './import-binds.ts';
 import { confirmOtherFile, describeOtherFile, projectInFolder, wholeStackHint } from './other-file.ts';
-import { stackRoute, unlessInvalid } from './project.ts';
+import { isCopyStack, stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
 
 export interface DownFlags {
@@ -35,6 +35,11 @@ export async function down(
   { volumes = false, timeout, yes, rmi, removeOrphans }: DownFlags,
 ): Promise<void> {
   const name = findProjectName(options);
+  if (await isCopyStack(client, name)) {
+    for (const task of (await whileElecting(() => remove(client, name, false, timeout))).tasks)
+      print(`${task} removed`);
+    return;
+  }
   const project = projectInFolder(options);
   const problem = project && !removeOrphans && (await describeOtherFile(client, project));
   if (problem) return printWarnings([`nothing is removed: ${problem}; ${wholeStackHint(name)}`]);

@@ -26,9 +26,10 @@ export function projectInFolder(options: LoadOptions): Project | undefined {
   return unlessInvalid(() => loadProject(options));
 }
 
-/** Of the deployed stack, or else of its stored files. */
+/** Of the deployed stack, or else of its stored files. A temporary copy has none. */
 async function originOf(client: ApiClient, name: string): Promise<Origin | undefined> {
   const stack = await client.get<StackDetail>(stackRoute(name)).catch(ignoreNotFound);
+  if (stack?.copyOf !== undefined) return undefined;
   if (stack !== undefined) return { source: stack.source, services: stack.tasks.filter(({ service }) => service) };
   if ((await projectVolumes(client, name)).length === 0) return undefined;
   const stored = (await fetchProject(client, name)).project;

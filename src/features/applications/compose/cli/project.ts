@@ -18,7 +18,7 @@ import {
   type LoadOptions,
   settingsOptions,
 } from '../loader/load-project.ts';
-import type { ServiceView, StackDetail } from '../schemas.ts';
+import type { ServiceView, StackDetail, StackView } from '../schemas.ts';
 
 interface ProjectFlags {
   readonly file: readonly string[];
@@ -125,6 +125,12 @@ export function unlessInvalid<T>(read: () => T): T | undefined {
 
 export const projectName = async (compose: Command): Promise<string> => findProjectName(await loadOptions(compose));
 export const stackRoute = (name: string): string => `/v1/stacks/${encodeURIComponent(name)}`;
+
+/** Whether the stack is a temporary copy, which has nothing to do with the files here. A failure shows in the request that follows. */
+export async function isCopyStack(client: ApiClient, name: string): Promise<boolean> {
+  const listing = await client.get<{ items: StackView[] }>('/v1/stacks').catch(() => undefined);
+  return listing?.items.some((stack) => stack.name === name && stack.copyOf !== undefined) === true;
+}
 
 export const fetchProject = (client: ApiClient, name: string, revision?: number): Promise<ProjectView> =>
   client.get(`${stackRoute(name)}/project${queryString({ revision })}`);

@@ -2,6 +2,7 @@ import { adoptionPhase } from '#core/state/adoptions.ts';
 import { trashContents } from '#core/state/trash.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { type ApiContext, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
@@ -31,17 +32,24 @@ export async function takeDown(
   timeout?: number,
 ): Promise<StackRemoval> {
   const tasks = stackTasks(api.driver.peer.state(), name);
+  // A temporary copy has nothing to save, and nothing of it goes to the trash.
+  if (tasks.some(({ spec }) => isCopy(spec))) {
+    await untilApplied(api, (await proposeCommand(api, `stack ${name}`, removeStack, { name, data: true })).index);
+    return { tasks: tasks.map(({ spec }) => spec.name) };
+  }
   if (timeout !== undefined) expectOrders(api, 'a timeout');
   const warnings = joinerWarnings(api.driver.peer.state(), tasks);
   // The holders of an adoption have a partial copy, which needs no backup.
-  const isCopy = adoptionPhase(api.driver.peer.state(), { stack: name }) === 'copying';
+  const isAdopting = adoptionPhase(api.driver.peer.state(), { stack: name }) === 'copying';
   const unsaved: string[] = [];
   async function stop(running: TaskRecord): Promise<void> {
     // A one-off task, or the holder of its volumes, may have been removed meanwhile.
     await orderStop(api, running, timeout).catch(ignoreNotFound);
     const task = { ...running, desired: 'stopped' } as const;
-    const isForTrash = data !== false && !isCopy && hasTrash(api);
-    const problems = await (isForTrash ? stopForTrash(api, task) : stopInOrder(api, task, data === false && !isCopy));
+    const isForTrash = data !== false && !isAdopting && hasTrash(api);
+    const problems = await (isForTrash
+      ? stopForTrash(api, task)
+      : stopInOrder(api, task, data === false && !isAdopting));
     if (problems.length > 0) unsaved.push(task.spec.name);
     warnings.push(...problems);
   }

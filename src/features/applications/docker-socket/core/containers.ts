@@ -6,6 +6,7 @@ import { taskNamed } from '#core/state/task-named.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { exposedPorts } from '#model/task-container.ts';
 import { networkMode, networksOf } from '#model/task-network.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { slotHostname } from '#features/applications/container-tools/core.ts';
 import {
   type DirectoryInput,
@@ -60,6 +61,8 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
   const facts = new Map<string, ReplicaFact>();
   for (const service of services) {
     const { spec } = service;
+    // A proxy must not route to a temporary copy, whose image may have labels.
+    if (isCopy(spec)) continue;
     const owner = networkOwner(input.state, spec);
     const networks = networksOf(owner).map((one) => (owner === spec ? one : { ...one, aliases: [] }));
     if (spec.runtime !== 'docker' || spec.volumesOnly || !networks.some(({ name }) => wanted.has(name))) continue;

@@ -5,6 +5,7 @@ import type { ReplicaId } from '#core/reconcile/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { NEEDS_VERSION, type Room } from '#model/needs.ts';
 import { taskAt } from '#model/task-update.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { recordNeeds } from '../core/commands.ts';
@@ -74,8 +75,9 @@ export class Sampler {
     for (const id of this.#meters.keys()) if (!present.has(id)) this.#meters.delete(id);
     const services = replicas.filter(({ spec }) => isMeasurable(spec));
     // What an unmeasured service uses would count twice: as its need, and as used outside the cluster.
-    const isUnsettled = services.some(({ fact: { state }, meter }) =>
-      state === 'running' ? meter.sampledAt < 0 : state === 'starting' || state === 'stopping',
+    const isUnsettled = [...services, ...replicas.filter(({ spec }) => isCopy(spec))].some(
+      ({ fact: { state }, meter }) =>
+        state === 'running' ? meter.sampledAt < 0 : state === 'starting' || state === 'stopping',
     );
     if (!isUnsettled) this.#measureRoom(replicas.flatMap(({ fact, meter }) => (fact.state === 'running' ? meter : [])));
     const items = services.flatMap(({ fact: { slot }, task, specVersion, meter }) => {

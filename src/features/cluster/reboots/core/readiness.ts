@@ -13,6 +13,7 @@ import type { NodeId } from '#model/ids.ts';
 import { imageFor } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { shortfallOf } from '#features/cluster/capacity/core.ts';
 import { conflictOf } from '#core/state/operations.ts';
 import { absences } from './records.ts';
@@ -83,6 +84,10 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   return runsOn === node && !hasCopy ? `a backup of ${name} on another machine` : undefined;
 }
 
+/** A reboot waits for no job and no temporary copy. */
+const isService = ({ desired, spec }: TaskRecord): boolean =>
+  desired === 'running' && spec.job === undefined && !isCopy(spec);
+
 /** Returns the names of the services that have a replica which should be running and is not. */
 export function notRunning({ state, facts, isAlive }: ClusterView): string[] {
   return [...state.tasks.values()].flatMap((task) => {
@@ -90,8 +95,8 @@ export function notRunning({ state, facts, isAlive }: ClusterView): string[] {
       slot.state.kind === 'assigned'
         ? !isAlive(slot.state.node) || replicaOf(facts.get(slot.state.node), task, slot)?.state !== 'running'
         : slot.state.kind !== 'finished';
-    const { name, job, oneOff } = task.spec;
-    return task.desired === 'running' && !job && !oneOff && task.slots.some(isMissing) ? name : [];
+    const { name, oneOff } = task.spec;
+    return isService(task) && !oneOff && task.slots.some(isMissing) ? name : [];
   });
 }
 
@@ -143,7 +148,7 @@ export function rebootCost(ctx: ControllerContext, node: NodeId): { awaited: str
   if (unplaced && off)
     return { awaited: `${peerName(state, off)}, as no other machine can take ${unplaced.spec.name}` };
   for (const task of state.tasks.values())
-    for (const slot of task.desired === 'running' && task.spec.job === undefined ? task.slots : []) {
+    for (const slot of isService(task) ? task.slots : []) {
       if (slot.state.kind !== 'assigned' || !isAlive(slot.state.node)) continue;
       const {
         state: phase = 'preparing',

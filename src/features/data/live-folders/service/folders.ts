@@ -17,6 +17,7 @@ import { frame, splitFrames } from '#model/framing.ts';
 import { allowAdvice, bindGrants, missingGrants } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
 import { HelperLink } from '#services/helper-link.ts';
@@ -96,6 +97,10 @@ export class Folders {
   mount({ directory, path, task }: MountRequest): Promise<void> {
     return this.#inTurn(async () => {
       const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
+      if (isCopy(spec))
+        throw new TaskOrgError('refused', `${spec.name} is a temporary copy, and a live folder would outlive it`, {
+          hint: `take files out with task-org compose -p ${spec.stack} cp`,
+        });
       const { volume } = findVolume(spec, path);
       await this.check(directory);
       const known = this.#entries.get(directory)?.folder;

@@ -3,6 +3,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { unprotectedPaths } from '#model/image-volumes.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { SiteLossView, SiteWhatIfView } from '#model/offsite-views.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { jobs, schedules } from '#features/compute/jobs/core.ts';
 import { isFinished } from '#features/compute/jobs/model.ts';
 import { coverageOf, offsiteProblems } from '#features/data/offsite/core.ts';
@@ -15,15 +16,17 @@ const hasOwnData = (task: TaskRecord | undefined): boolean =>
 /** What the off-site targets would bring back after the loss of every machine. */
 export function whatIfSite(state: ClusterState, wall: number): SiteWhatIfView {
   const coverage = coverageOf(state, wall);
-  const ofTasks = [...state.tasks.values()].map(
-    (task): SiteLossView => ({
-      kind: 'task',
-      name: task.spec.name,
-      ...(task.spec.stack !== undefined && { stack: task.spec.stack }),
-      hasData: hasOwnData(task) || hasOwnData(groupOwner(state, task.spec)),
-      ...coverage.ofTask(task),
-    }),
-  );
+  const ofTasks = [...state.tasks.values()]
+    .filter(({ spec }) => !isCopy(spec))
+    .map(
+      (task): SiteLossView => ({
+        kind: 'task',
+        name: task.spec.name,
+        ...(task.spec.stack !== undefined && { stack: task.spec.stack }),
+        hasData: hasOwnData(task) || hasOwnData(groupOwner(state, task.spec)),
+        ...coverage.ofTask(task),
+      }),
+    );
   // A schedule without a time was added before the cluster could have a target.
   const ofSchedules = [...schedules.all(state)].map(
     ([name, { addedAt = 0 }]): SiteLossView => ({
