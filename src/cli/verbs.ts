@@ -166,6 +166,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => (await import('#features/data/backup/cli.ts')).loadCheckpointCommand(),
     ],
     [
+      'try',
+      'run a stack on a copy of its data',
+      async () => (await import('#features/applications/stack-copies/cli.ts')).tryCommand,
+    ],
+    [
       'drill',
       'test a failover from the newest backup',
       async () => (await import('#features/data/backup/cli.ts')).loadDrillCommand(),

@@ -10,7 +10,7 @@ import { createCapacityService } from './cluster/capacity/service.ts';
 import { createCodeService } from './compute/code-runs/service.ts';
 import { createChainService } from './compute/chains/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
-import { createCopyDataService, withCopyRoot } from './applications/stack-copies/service.ts';
+import { createCopyDataService, createStackCopyService, withCopyRoot } from './applications/stack-copies/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './compute/strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createDiskService } from './data/disk-space/service.ts';
@@ -105,6 +105,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const offsite = createOffsiteService(ctx, blobs);
   const copyData = createCopyDataService(ctx, blobs, offsite.reader);
   const withDataRoot = (replica: DesiredReplica) => withCopyRoot(ctx.dataDir, replication.withActiveRoot(replica));
+  const copies = createStackCopyService(ctx, { blobs, offsite: offsite.reader, machine: copyData });
   const mounts = createMountService(
     ctx,
     blobs,
@@ -144,13 +145,9 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       needs: () => exportNeeds(driver.peer.state(), ctx.dataKeys),
     }),
     createComposeService(ctx, mounts.transfers),
-    createStackUpdateService(ctx, images.operations, mounts.transfers, async () => ({
-      outcome: 'not-tried',
-      at: Date.now(),
-      reason: 'this machine cannot start copies',
-      notes: [],
-    })),
+    createStackUpdateService(ctx, images.operations, mounts.transfers, copies.tryUpdate),
     createGitService(ctx, mounts.transfers, STACK_LOOKUPS),
+    copies,
     mounts,
     copyData,
     network,

@@ -8,6 +8,7 @@ import { composeLabels } from '#model/compose-labels.ts';
 import { formatGeneration, parseGeneration } from '#model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '#model/ids.ts';
 import { oomScoreOf } from '#model/oom-score.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { keepsLayer } from '#model/task-spec.ts';
 import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '#model/stop-signal.ts';
@@ -42,6 +43,8 @@ export const LABEL = {
 const LOG_MAX_SIZE = '10m';
 const LOG_MAX_FILES = '2';
 const NANO = 1e9;
+/** On a busy machine, a container of a stack's copy gets an eighth of what a real one does. */
+const COPY_CPU_SHARES = 128;
 
 /** The engine's volume `source`, at a VOLUME path of the image. */
 export interface ImageMount {
@@ -172,6 +175,7 @@ function hostConfig(
     ...(owner.isolated ? { NetworkMode: owner.hasHostNetwork ? 'host' : 'none' } : networkHostConfig(replica)),
     PortBindings: Object.fromEntries(bindings),
     ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),
+    ...(isCopy(spec) && { CpuShares: COPY_CPU_SHARES }),
     // As much swap as memory would let a task have twice its limit.
     ...(spec.memoryBytes > 0 ? { Memory: spec.memoryBytes, MemorySwap: spec.memoryBytes } : {}),
     Mounts: [...declared, ...imageMounts.map((v) => ({ ...v, readOnly: false }))].map((v) => ({

@@ -23,7 +23,7 @@ const CHECKED_BY_ROUTE = 'x-checked-by-route';
 /** The groups of the OpenAPI document, each with the first path segments below /v1 that belong to it. */
 export const TAGS = {
   Tasks: ['tasks', 'publish', 'submissions', 'terminals', 'stats'],
-  Stacks: ['stacks', 'mounts', 'moves', 'git'],
+  Stacks: ['stacks', 'mounts', 'moves', 'git', 'copies'],
   Data: ['backups', 'volumes', 'live-folders', 'images', 'export', 'import', 'offsite', 'trash', 'disk-usage'],
   Secrets: ['secrets', 'configs'],
   Jobs: ['jobs', 'job-inputs', 'job-schedules', 'scheduler', 'code'],

@@ -13,7 +13,7 @@ import { fileParts, importRevision, reservedFiles, revisions, stageFiles } from 
 import { followersController } from './core/followers.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
 
-export { checkDeployment, DeployBody, deployStack, dropStagedParts } from './core/commands.ts';
+export { checkDeployment, DeployBody, deploymentCommands, deployStack, dropStagedParts } from './core/commands.ts';
 export { removeStack } from './core/removal.ts';
 export { presentRevision, reservedFiles, revisionsOf } from './core/revisions.ts';
 export { holdersVersion } from './core/adoption.ts';

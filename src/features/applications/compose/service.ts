@@ -16,7 +16,7 @@ import { createSignals } from './service/signals.ts';
 import { volumeLabels } from './service/volume-labels.ts';
 
 export { stopWavesKeepingEnded } from './core/start-plan.ts';
-export { deployEdit, deployFiles, type FilesContext } from './service/deploy-files.ts';
+export { deployEdit, deployFiles, type FilesContext, specsOfRevision } from './service/deploy-files.ts';
 export type { Handover } from './service/deploy.ts';
 export { editorOf, filesContexts } from './service/files-routes.ts';
 export { findStored } from './service/stored-files.ts';

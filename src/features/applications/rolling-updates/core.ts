@@ -8,7 +8,15 @@ import { rolloutOperations } from './core/operations.ts';
 export { markRevisionFailed, revertImage } from './core/commands.ts';
 export { isServing } from './core/controller.ts';
 export { lacksRoomForBranches, noteOtherVersion, uncoveredPaths, writtenPaths } from './core/data-risk.ts';
-export { disownBackup, historyOf, keepOwnBackups, previousRevision, revisionOf, unpinBackup } from './core/history.ts';
+export {
+  disownBackup,
+  historyOf,
+  keepOwnBackups,
+  previousRevision,
+  revisionOf,
+  specOf,
+  unpinBackup,
+} from './core/history.ts';
 
 export const rolloutCore: FeatureCore = {
   records: [rollouts, histories, revisionSpecs],

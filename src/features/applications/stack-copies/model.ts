@@ -16,7 +16,7 @@ export const COPY_LIMITS = {
   /** Results of checks that are kept for each stack. */
   results: 5,
   /** Characters of a failed copy's output that are kept. */
-  logLength: 16_000,
+  logLength: 15_000,
 } as const;
 export const COPY_DEFAULTS = { lifetimeMs: 3_600_000, waitTimeoutMs: 300_000 } as const;
 
@@ -54,8 +54,8 @@ export const StackCopy = Closed({
   expiresAt: Whole(),
   /** The machines that were down when it began. The failure of any other ends it. */
   absent: Type.Array(NodeIdSchema, { maxItems: 512 }),
-  /** The term of the master that judges it. It is absent for the purpose `look`. */
-  term: Type.Optional(Whole()),
+  /** The master's term when it began. A check or a trial ends with that term. */
+  term: Whole(),
   snapshots: Type.Array(CopySnapshot, { maxItems: COPY_LIMITS.snapshots }),
   parts: Type.Array(CopyPart, { maxItems: COPY_LIMITS.parts }),
   notes: CopyNotes,
@@ -129,12 +129,13 @@ export const checkSchedules = defineRecord({
 /** A check that waits for its turn, or runs. */
 export const pendingChecks = defineRecord({ prefix: 'stack-checking', schema: PendingCheck, since });
 export const stackChecks = defineRecord({ prefix: 'stack-check', schema: StackChecks, since });
-/** The last output of the services of the last check or trial that failed. */
-export const failureLogs = defineRecord({
-  prefix: 'stack-copy-log',
-  schema: Closed({ at: Whole(), purpose: Purpose, text: Str(COPY_LIMITS.logLength) }),
-  since,
+export const FailureLog = Closed({
+  at: Type.Integer({ minimum: 0, description: 'epoch ms' }),
+  purpose: Purpose,
+  text: Str(COPY_LIMITS.logLength),
 });
+/** The last output of the services of the last check or trial that failed. */
+export const failureLogs = defineRecord({ prefix: 'stack-copy-log', schema: FailureLog, since });
 
 /** The last check of the stack's newest backups, whatever its outcome. `status` and alerts report this one. */
 export const lastCheck = (state: ClusterState, stack: string): CheckResult | undefined =>

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/record-schemas.ts';
-import { COPY_LIMITS, CheckRequest, CheckResult, CheckSchedule, Purpose } from './model.ts';
+import { COPY_LIMITS, CheckRequest, CheckResult, CheckSchedule, type FailureLog, Purpose } from './model.ts';
 
 // The bodies and answers of the routes in service/routes.ts.
 
@@ -71,5 +71,4 @@ export const ChecksView = Type.Object({
 export type ChecksView = Static<typeof ChecksView>;
 
 /** `GET /stacks/:name/checks/logs`. */
-export const FailureLogView = Type.Object({ at: Time, purpose: Purpose, text: Type.String() });
-export type FailureLogView = Static<typeof FailureLogView>;
+export type FailureLogView = Static<typeof FailureLog>;

@@ -1,3 +1,69 @@
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
+import type { FeatureService } from '#services/feature-service.ts';
+import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
+import type { FeatureContext } from '#features/context.ts';
+import { finishCheck } from './core/checks.ts';
+import { type PendingCheck, pendingChecks } from './model.ts';
+import type { CopyContext } from './service/context.ts';
+import { stackCopyRoutes } from './service/routes.ts';
+import { copyViews } from './views.ts';
+
 export { type CopyDataService, createCopyDataService } from './machine/service.ts';
 export { withCopyRoot } from './machine/layout.ts';
 export { copyLeftovers } from './machine/service.ts';
+
+const POLL_MS = 250;
+
+export interface StackCopyService extends FeatureService {
+  readonly tryUpdate: TryUpdate;
+}
+
+export function createStackCopyService(ctx: FeatureContext, deps: Omit<CopyContext, 'api'>): StackCopyService {
+  const { peer } = ctx.driver;
+  const started = Promise.withResolvers<CopyContext>();
+  /** Checks take turns, so that stacks with the same schedule are not all started at once. */
+  let running: { readonly stack: string; readonly id: number; readonly stop: AbortController } | undefined;
+  let timer: NodeJS.Timeout | undefined;
+  let isStopped = false;
+
+  async function carryOut(api: ApiContext, stack: string, { id, request }: PendingCheck, signal: AbortSignal) {
+    const { check } = await import('./service/trial.ts');
+    const result = await check({ ...deps, api }, { ...request, stack }, signal);
+    signal.throwIfAborted();
+    await commitAndApply(api, `check of stack ${stack}`, finishCheck.create(metaOf(api), { stack, id, result }));
+  }
+
+  /** Polls while a check is pending, because a change of master does not change the records. */
+  function follow(api: ApiContext): void {
+    const pending = pendingChecks.all(peer.state());
+    const isMaster = !isStopped && peer.leader() === peer.self;
+    timer = pending.size > 0 && !isStopped ? setTimeout(follow, POLL_MS, api).unref() : undefined;
+    if (running !== undefined && !(isMaster && pending.get(running.stack)?.id === running.id)) running.stop.abort();
+    // Somebody waits for a check that is not scheduled.
+    const [next] = [...pending].sort(([, a], [, b]) => Number(a.isScheduled) - Number(b.isScheduled) || a.id - b.id);
+    if (running !== undefined || next === undefined || !isMaster) return;
+    const [[stack, check], stop] = [next, new AbortController()];
+    running = { stack, id: check.id, stop };
+    void carryOut(api, stack, check, stop.signal)
+      .catch(
+        (error: unknown) => stop.signal.aborted || ctx.log.warn({ stack, error: String(error) }, 'a check is repeated'),
+      )
+      .finally(() => (running = undefined));
+  }
+
+  return {
+    routes: (app, api) => stackCopyRoutes(app, { ...deps, api }),
+    views: copyViews(() => peer.state()),
+    tryUpdate: async (trial) => await (await import('./service/trial.ts')).tryUpdate(await started.promise, trial),
+    start: (api) => {
+      started.resolve({ ...deps, api });
+      ctx.notices.subscribe(({ type }) => type === 'records-changed' && timer === undefined && follow(api));
+      follow(api);
+    },
+    stop: () => {
+      isStopped = true;
+      clearTimeout(timer);
+      running?.stop.abort();
+    },
+  };
+}

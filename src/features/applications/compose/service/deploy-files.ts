@@ -1,4 +1,5 @@
 import { documentWorker } from '#adapters/worker/documents.ts';
+import { inheritPins } from '#core/state/apply-image-pins.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -15,7 +16,8 @@ import type { ComposeText, DeployRequest, DeployView, FilesDeployed } from '../s
 import { withShareVerdicts } from '../translate/shares.ts';
 import type { composeReaders } from '../worker.ts';
 import { deploy, type Handover } from './deploy.ts';
-import { type Author, deployedFacts, findStored, seedsOf } from './stored-files.ts';
+import { resolveSpecs } from './specs.ts';
+import { type Author, deployedFacts, findStored, type StoredRevision, seedsOf } from './stored-files.ts';
 
 // Deploys Compose files that come without a folder.
 
@@ -130,13 +132,13 @@ function otherFiles(
   return [...changed.map((path) => `${path} returns to its content in that revision`), ...kept];
 }
 
-async function deployStored(
-  { api, volumes, author, signal, handover }: FilesContext,
+/** Translates stored files as a deployment of the present stack. */
+async function readStored(
+  api: ApiContext,
   name: string,
   stored: StoredProject,
-  options: Omit<DeployRequest, 'tasks'>,
-  { isRollback, ...basis }: { readonly isRollback: boolean; readonly basis?: number | null },
-): Promise<FilesDeployed> {
+  { isRollback, removeOrphans }: { readonly isRollback: boolean; readonly removeOrphans?: boolean | undefined },
+) {
   const state = api.driver.peer.state();
   const tasks = stackTasks(state, name);
   const facts = deployedFacts(tasks.map(({ spec }) => spec));
@@ -146,7 +148,7 @@ async function deployStored(
     stored,
     seeds,
     presentBinds: findStored(api, name)?.project.binds ?? {},
-    removeOrphans: options.removeOrphans,
+    removeOrphans,
     deployed: deployedTasks(tasks),
     choices: adoptions.get(state, name)?.choices,
     importedBinds: importedPaths(state, name),
@@ -154,11 +156,37 @@ async function deployStored(
     images: [...facts.images, ...(stored.deployed?.images ?? [])],
     dockerNetworks: { ...stored.deployed?.dockerNetworks, ...facts.dockerNetworks },
   };
-  const { project, services, values, holdings, emptySeeds, warnings, ...stack } = await read('stack', edit, {
+  const stack = await read('stack', edit, {
     networkOf: (network) => stackNetwork(state, name, network),
     newestSeed: (seed) => newestSeed(state, seed),
   });
-  if (isRollback) warnings.push(...otherFiles(findStored(api, name)?.project, project, seeds, facts.seeds));
+  if (isRollback) stack.warnings.push(...otherFiles(findStored(api, name)?.project, stack.project, seeds, facts.seeds));
+  return stack;
+}
+
+/** The specs that a revision's files and images give, and the secrets and configs that they name. Nothing is stored. */
+export async function specsOfRevision(api: ApiContext, { stack, project, pins }: StoredRevision) {
+  const { tasks, values } = await readStored(api, stack, project, { isRollback: true, removeOrphans: true });
+  const resolve: ApiContext['images']['resolve'] = async (spec, before) => {
+    const imagePins = pins?.find(({ task, tag }) => task === spec.name && tag === spec.image)?.pins;
+    if (imagePins !== undefined) return { ...spec, imagePins };
+    return before?.image === spec.image ? inheritPins(before, spec) : await api.images.resolve(spec);
+  };
+  const request = { tasks: tasks.map(({ document }) => document), values, dryRun: true };
+  const unchecked = { ...api, images: { resolve }, verify: async () => {}, permit: undefined };
+  return { specs: await resolveSpecs(unchecked, stack, request), values };
+}
+
+async function deployStored(
+  { api, volumes, author, signal, handover }: FilesContext,
+  name: string,
+  stored: StoredProject,
+  options: Omit<DeployRequest, 'tasks'>,
+  { isRollback, ...basis }: { readonly isRollback: boolean; readonly basis?: number | null },
+): Promise<FilesDeployed> {
+  const state = api.driver.peer.state();
+  const translated = await readStored(api, name, stored, { isRollback, removeOrphans: options.removeOrphans });
+  const { project, services, values, holdings, emptySeeds, warnings, ...stack } = translated;
   if (basis.basis !== undefined && !clusterSupports(state, REVISIONS_VERSION))
     warnings.push('the files are kept only once all machines are upgraded');
   const documents = stack.tasks.map(({ document }) => document);

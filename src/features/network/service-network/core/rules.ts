@@ -1,4 +1,5 @@
 import type { TaskId } from '#model/ids.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { isIngress, isInternal, isOnLan } from '#model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
 import { addressAt, contains, isIpv6, subnetAt, vipRange } from './addresses.ts';
@@ -25,6 +26,8 @@ export interface RulesInput {
   readonly floating: ReadonlyMap<string, string | undefined>;
   /** Local containers of removed tasks that had no way out, until they have stopped. */
   readonly stillInternal?: readonly string[];
+  /** Those of them that belonged to a copy of a stack. */
+  readonly stillIsolated?: readonly string[];
   /** False until the DNS server listens on `GATEWAY_DNS_PORT`. */
   readonly redirectsDns: boolean;
 }
@@ -58,6 +61,7 @@ export function buildRules(input: RulesInput): Ruleset {
   );
   addFixedAddresses(ruleset, input, local);
   addWaysOut(ruleset, input, local);
+  addCopies(ruleset, input, local);
   return ruleset;
 }
 
@@ -287,4 +291,23 @@ function addWaysOut({ chains, sets }: Ruleset, input: RulesInput, local: readonl
       : [];
   });
   chains.set('lan_sources', { rules: [...new Set(rules)] });
+}
+
+/** An internal network still reaches its machine's own servers at the gateway. A copy of a stack reaches only DNS there. */
+function addCopies({ chains, sets }: Ruleset, input: RulesInput, local: readonly LocalContainer[]): void {
+  const elements = new Set([
+    ...local.flatMap(({ spec, address }) => (isCopy(spec) ? address : [])),
+    ...(input.stillIsolated ?? []),
+  ]);
+  if (elements.size === 0) return;
+  sets.set('isolated', { type: 'ipv4_addr', elements });
+  chains.set('isolated_input', {
+    hook: 'type filter hook input priority -20',
+    rules: [
+      'ip saddr != @isolated accept',
+      'ct direction reply accept',
+      `ip daddr ${input.topology.gateway} meta l4proto { tcp, udp } th dport ${GATEWAY_DNS_PORT} accept`,
+      'goto refuse',
+    ],
+  });
 }

@@ -18,6 +18,7 @@ import { hostnamesOf } from '../core/hostnames.ts';
 import type { Topology } from '../core/links.ts';
 import { Paths } from '../core/paths.ts';
 import { configOf, vipOf } from '../core/records.ts';
+import type { Ruleset } from '../core/ruleset.ts';
 import { addressesOf, buildRules } from '../core/rules.ts';
 import { isWithheld } from '../core/withheld.ts';
 import type { ClosedPort } from '../schemas.ts';
@@ -78,7 +79,7 @@ export class Reconciler {
   #saved = '';
   #floatingRules = '';
   /** The local addresses that have no way out. */
-  #internal: ReadonlySet<string> | undefined;
+  #sets: Ruleset['sets'] | undefined;
   #rulesError: string | undefined;
   #hasAppliedRules = false;
   #shouldVerify = false;
@@ -366,10 +367,11 @@ export class Reconciler {
       dockerContainers: inDocker,
       ingress,
       floating,
-      stillInternal: this.#ofRemovedTasks().filter((address) => this.#internal?.has(address)),
+      stillInternal: this.#ofRemovedTasks('internal'),
+      stillIsolated: this.#ofRemovedTasks('isolated'),
       redirectsDns,
     });
-    this.#internal = rules.sets.get('internal')?.elements;
+    this.#sets = rules.sets;
     await this.#table.apply(rules);
     this.#hasAppliedRules = true;
     this.#routed = { all, ready };
@@ -396,10 +398,13 @@ export class Reconciler {
     return peer.facts().get(peer.self)?.copies ?? [];
   }
 
-  /** The addresses of local containers that are still stopping. */
-  #ofRemovedTasks(): string[] {
+  /** The addresses in this set of the last rules that belong to local containers which are still stopping. */
+  #ofRemovedTasks(set: string): string[] {
     const { tasks } = this.#ctx.driver.peer.state();
-    return this.#localReplicas().flatMap(({ taskId, address }) => (address && !tasks.has(taskId) ? address : []));
+    const before = this.#sets?.get(set)?.elements;
+    return [...this.#localReplicas(), ...this.#addresses.reserved()].flatMap(({ taskId, address }) =>
+      address && !tasks.has(taskId) && before?.has(address) ? address : [],
+    );
   }
 
   #reportProblems(): void {

@@ -1,0 +1,258 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import type { ApiClient } from '#client/api-client.ts';
+import { formatTime } from '#model/dates.ts';
+import { formatEndpoint } from '#model/endpoint.ts';
+import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { escapeLine } from '#model/terminal-text.ts';
+import { MAX_UPDATE_MS } from '#model/update-policy.ts';
+import { clientAction, examples, formatOption } from '#terminal/command.ts';
+import { age, type Column, type Listing, note, print, printList } from '#terminal/output.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
+import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
+import { wholeSeconds } from '#terminal/time-options.ts';
+import { COPY_DEFAULTS, COPY_LIMITS, type DataChoice } from './model.ts';
+import type { ChecksView, CopyRequest, CopyView, FailureLogView } from './schemas.ts';
+import { describeCheck } from './text.ts';
+
+const POLL_MS = 300;
+/** The command tolerates a silent peer for this long, because the peer may be restarting. */
+const SILENCE_MS = 60_000;
+const EXIT_CODES = { passed: 0, failed: 1, 'not-tried': 3 } as const;
+const INTERRUPTS = { SIGINT: 130, SIGTERM: 143, SIGHUP: 129 } as const;
+
+interface Options extends ScheduleOptions {
+  readonly at?: string;
+  readonly backup?: string;
+  readonly offsite?: true;
+  readonly from?: string;
+  readonly on?: string;
+  readonly for?: number;
+  readonly publish?: CopyRequest['publish'];
+  readonly detach?: true;
+  readonly check?: true;
+  readonly waitTimeout?: number;
+  readonly status?: true;
+  readonly logs?: true;
+  readonly rm?: true;
+  readonly format?: string;
+}
+
+const stackPath = (stack: string, rest: string): string => `/v1/stacks/${encodeURIComponent(stack)}/${rest}`;
+const copyPath = (name: string): string => `/v1/copies/${encodeURIComponent(name)}`;
+const urlOf = ({ address, host, container, isLocal }: CopyView['ports'][number]): string =>
+  `${[443, 8443, 9443].includes(container) ? 'https' : 'http'}://${formatEndpoint({ host: isLocal ? '127.0.0.1' : address, port: host })}`;
+
+const COLUMNS: readonly Column<CopyView>[] = [
+  { title: 'COPY', value: ({ name }) => name },
+  { title: 'FOR', value: ({ purpose }) => purpose },
+  { title: 'DATA', value: ({ backups }) => (backups.length > 0 ? age(Math.min(...backups.map(({ at }) => at))) : '-') },
+  { title: 'NODE', value: ({ node }) => node },
+  { title: 'STATE', value: ({ state }) => state },
+  { title: 'ENDS', value: ({ expiresAt, purpose }) => (purpose === 'look' ? formatTime(expiresAt) : '-') },
+  { title: 'PORTS', value: ({ ports }) => ports.map(({ service, host }) => `${service} ${host}`).join(', ') },
+];
+
+/** Polls until `isDone`, and shows each new progress text once. An interrupt calls `undo`, and ends the program. */
+async function follow<T>(
+  read: () => Promise<T>,
+  { isDone, progressOf, undo }: { isDone(view: T): boolean; progressOf(view: T): string; undo(): Promise<unknown> },
+): Promise<T> {
+  const interrupted = (signal: keyof typeof INTERRUPTS): void => {
+    note('removing the copy');
+    void undo()
+      .catch(() => note('the peer does not answer; the copy will end by itself'))
+      .finally(() => process.exit(INTERRUPTS[signal]));
+  };
+  for (const signal of Object.keys(INTERRUPTS)) process.once(signal, interrupted);
+  try {
+    for (let shown = '', heardAt = Date.now(); ; await delay(POLL_MS)) {
+      const view = await read().catch((cause: unknown) => {
+        if (!hasCode(cause, 'unreachable', 'timeout', 'no_master') || Date.now() - heardAt > SILENCE_MS) throw cause;
+      });
+      if (view === undefined) continue;
+      if (isDone(view)) return view;
+      if (progressOf(view) !== shown) note(escapeLine(progressOf(view)));
+      [shown, heardAt] = [progressOf(view), Date.now()];
+    }
+  } finally {
+    for (const signal of Object.keys(INTERRUPTS)) process.off(signal, interrupted);
+  }
+}
+
+async function choiceOf({ at, backup, offsite, from, on }: Options): Promise<DataChoice & { node?: string }> {
+  const target = from ?? offsite;
+  return {
+    ...(at !== undefined && { atMs: Math.round(await readPointInTime(at)) }),
+    ...(backup !== undefined && { backups: backup.split(',') }),
+    ...(target !== undefined && { offsite: target }),
+    ...(on !== undefined && { node: on }),
+  };
+}
+
+function printCopy({ name, stack, node, state, problem, ports, expiresAt }: CopyView): void {
+  const how = state === 'healthy' ? 'runs' : state === 'failed' ? 'has failed' : 'is starting';
+  print(escapeLine(`${name}, a copy of stack ${stack}, ${how} on ${node}${problem && ` (${problem})`}`));
+  for (const port of ports)
+    print(
+      `  ${port.service}:${port.container}  ${urlOf(port)}${port.isLocal ? '  (only on the machines themselves)' : ''}`,
+    );
+  if (ports.length === 0) note('It has no port. To open one, start a copy with -p SERVICE:PORT.');
+  note(`To look inside: task-org compose -p ${name} logs, exec or cp`);
+  note(`It ends at ${formatTime(expiresAt)}, or with: task-org try --rm ${name}`);
+}
+
+async function look(client: ApiClient, stack: string, options: Options): Promise<void> {
+  const { publish, waitTimeout = COPY_DEFAULTS.waitTimeoutMs / 1000 } = options;
+  const body = { ...(await choiceOf(options)), publish, lifetimeMs: options.for && options.for * 1000 };
+  let copy = await client.json<CopyView>('POST', stackPath(stack, 'copies'), body);
+  for (const { set, at, target } of copy.backups)
+    note(`${set} starts from its ${target ? `snapshot at ${target}` : 'backup'} of ${formatTime(at)} (${age(at)}).`);
+  for (const text of copy.notes) note(escapeLine(`note: ${text}`));
+  const [path, until] = [copyPath(copy.name), Date.now() + waitTimeout * 1000];
+  if (!options.detach)
+    copy = await follow(() => client.get<CopyView>(path), {
+      isDone: ({ state }) => state !== 'starting' || Date.now() > until,
+      progressOf: ({ problem }) => problem,
+      undo: () => client.json('DELETE', path),
+    });
+  if (options.format === 'json') print(JSON.stringify(copy));
+  else printCopy(copy);
+  if (!options.detach && copy.state !== 'healthy') process.exitCode = 1;
+}
+
+async function check(client: ApiClient, stack: string, options: Options): Promise<void> {
+  const path = stackPath(stack, 'checks');
+  const body = { ...(await choiceOf(options)), waitTimeoutMs: options.waitTimeout && options.waitTimeout * 1000 };
+  const times = scheduleOf(options);
+  if (times === 'off') return printChecks(await client.json<ChecksView>('DELETE', `${path}/schedule`), options);
+  if (times !== undefined)
+    return printChecks(await client.json<ChecksView>('PUT', `${path}/schedule`, { ...body, ...times }), options);
+  const begun = await client.json<ChecksView>('POST', path, body);
+  if (options.detach) return printChecks(begun, options);
+  const id = begun.pending?.id ?? begun.items[0]?.id;
+  const { items } = await follow(() => client.get<ChecksView>(path), {
+    isDone: ({ pending }) => pending?.id !== id,
+    progressOf: ({ pending }) => pending?.progress ?? '',
+    undo: () => client.json('DELETE', path),
+  });
+  const result = items.find((one) => one.id === id);
+  if (result === undefined) throw new TaskOrgError('refused', `the check of stack ${stack} was cancelled`);
+  for (const text of result.notes) note(escapeLine(`note: ${text}`));
+  print(options.format === 'json' ? JSON.stringify(result) : escapeLine(describeCheck(stack, result)));
+  if (result.service !== undefined) note(`Its output: task-org try ${stack} --logs`);
+  process.exitCode = EXIT_CODES[result.outcome];
+}
+
+function printChecks(view: ChecksView, { format, status }: Options): void {
+  const { stack, items, pending, schedule } = view;
+  if (format === 'json') return print(JSON.stringify(view));
+  if (pending !== undefined) print(escapeLine(`a check is under way: ${pending.progress}`));
+  for (const one of status ? items : []) print(escapeLine(`${formatTime(one.at)}  ${describeCheck(stack, one)}`));
+  if (status && items.length === 0) note(`no check of stack ${stack} has ended yet`);
+  note(schedule === undefined ? 'no checks are scheduled' : escapeLine(`scheduled: ${describeSchedule(schedule)}`));
+}
+
+async function printLogs(client: ApiClient, stack: string, { format }: Options): Promise<void> {
+  const log = await client.get<FailureLogView>(stackPath(stack, 'checks/logs'));
+  if (format === 'json') return print(JSON.stringify(log));
+  note(
+    `The output of the ${log.purpose === 'update' ? "update's trial" : 'check'} that failed at ${formatTime(log.at)}:`,
+  );
+  print(log.text.trimEnd());
+}
+
+/** `name` is a copy, or a stack whose copies are all ended. */
+async function remove(client: ApiClient, name: string): Promise<void> {
+  const { items } = await client.get<Listing<CopyView>>('/v1/copies');
+  const own = items.filter(({ stack, purpose }) => stack === name && purpose === 'look').map((copy) => copy.name);
+  for (const copy of own.length > 0 ? own : [name]) {
+    await client.json('DELETE', copyPath(copy));
+    print(copy);
+  }
+}
+
+async function run(client: ApiClient, name: string | undefined, options: Options): Promise<void> {
+  const { format, ...flags } = options;
+  if (name === undefined && Object.keys(flags).length === 0)
+    return printList(
+      await client.get<Listing<CopyView>>('/v1/copies'),
+      COLUMNS,
+      (copy) => copy.name,
+      format ? { format } : {},
+    );
+  if (!name)
+    throw new TaskOrgError('invalid_input', 'expected the name of a stack', { hint: 'task-org compose ls lists them' });
+  if (options.rm) return await remove(client, name);
+  if (options.logs) return await printLogs(client, name, options);
+  if (options.status) return printChecks(await client.get<ChecksView>(stackPath(name, 'checks')), options);
+  await (options.check || scheduleOf(options) !== undefined ? check : look)(client, name, options);
+}
+
+function addPort(text: string, before: NonNullable<Options['publish']> = []): Options['publish'] {
+  const [, service, port] = /^([^:]+):(\d{1,5})$/.exec(text) ?? [];
+  if (service === undefined)
+    throw new InvalidArgumentError("expected SERVICE:PORT, with the port of the service's container");
+  return [...before, { service, port: Number(port) }];
+}
+
+export function tryCommand(program: Command): void {
+  const data = ['at', 'backup', 'offsite', 'from', 'on', 'waitTimeout', 'detach', 'timezone'];
+  const starting = [...data, 'for', 'publish', 'check', 'schedule'];
+  const option = (flags: string, help: string, ...conflicts: string[]) => new Option(flags, help).conflicts(conflicts);
+  const command = program
+    .command('try [stack]')
+    .description('run an isolated, temporary copy of a stack on the data of a backup; without a stack, list the copies')
+    .option('--at <when>', 'the last backups up to an age (2h), a time, a date or yesterday (default: the newest)')
+    .addOption(option('--backup <ids>', 'these backups or branches, separated by commas', 'offsite', 'from'))
+    .option('--offsite', "use off-site snapshots instead of the cluster's own backups")
+    .option('--from <target>', 'the same, from this off-site target')
+    .option('--on <node>', 'machine to use (default: one with room, away from the real stack)')
+    .addOption(
+      option('--for <duration>', 'how long the copy lasts (default: 1h)', 'check', 'schedule').argParser(
+        wholeSeconds(1, COPY_LIMITS.lifetimeMs / 1000),
+      ),
+    )
+    .addOption(
+      option(
+        '-p, --publish <service:port>',
+        "also open this port of a service's container",
+        'check',
+        'schedule',
+      ).argParser(addPort),
+    )
+    .option(
+      '--wait-timeout <duration>',
+      'how long the services may take to become healthy (default: 5m)',
+      wholeSeconds(1, MAX_UPDATE_MS / 1000),
+    )
+    .option('-d, --detach', 'do not wait')
+    .option('--check', 'wait until it is healthy, record the outcome, and remove it')
+    .addOption(
+      option(
+        '--schedule <cron>',
+        "check at these times, such as '0 3 * * 0'; off removes the schedule",
+        'at',
+        'backup',
+        'detach',
+      ),
+    )
+    .option('--timezone <zone>', 'of the schedule (default: UTC)')
+    .addOption(option('--status', 'show the last checks and the schedule', ...starting, 'logs', 'rm'))
+    .addOption(option('--logs', 'show the output of the last check or trial that failed', ...starting, 'rm'))
+    .addOption(option('--rm', 'end the copy of this name, or all copies of this stack', ...starting))
+    .addOption(formatOption('table, or json'))
+    .addHelpText(
+      'after',
+      `
+The services of a copy reach each other and nothing else, and the real stack goes on.
+--check exits with 0 if it passed, 1 if it failed, and 3 if it could not be tried.
+${examples(
+  'task-org try shop --at yesterday',
+  'task-org try shop --check',
+  "task-org try shop --check --schedule '0 3 * * 0'",
+  'task-org try --rm shop',
+)}`,
+    );
+  clientAction(command, run);
+}

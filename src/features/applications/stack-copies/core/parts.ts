@@ -1,0 +1,52 @@
+import { dataSetOf, type DataSetId } from '#model/backups.ts';
+import { ownDataVolumes } from '#model/task-mounts.ts';
+import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
+import { keepsLayer, type TaskSpec } from '#model/task-spec.ts';
+import type { CopyPart } from '../model.ts';
+import { type Isolation, nameInCopy, volumeInCopy } from './isolate.ts';
+
+export interface Mapping {
+  readonly parts: CopyPart[];
+  /** Volumes that should have a backup, and have none. A check without them would prove nothing. */
+  readonly missing: string[];
+  readonly notes: string[];
+}
+
+/** Decides which part of which snapshot each volume of the copy gets. A volume that has moved between tasks is found by its name. */
+export function mapParts(
+  names: Pick<Isolation, 'stack' | 'copy'>,
+  specs: readonly TaskSpec[],
+  snapshots: readonly { readonly set: DataSetId; readonly parts: readonly string[] }[],
+): Mapping {
+  const mapping: Mapping = { parts: [], missing: [], notes: [] };
+  for (const spec of specs) {
+    const own = snapshots.findIndex(({ set }) => set === dataSetOf(spec.name, 0));
+    const label = spec.service ?? spec.name;
+    const unnamed = (snapshots[own]?.parts ?? []).filter(
+      (part) => isImageVolumePart(part) || part === `volume/${MEMBER_VOLUMES}`,
+    );
+    const declared = ownDataVolumes(spec).map(({ name }) => `volume/${name}`);
+    for (const from of new Set([...declared, ...unnamed])) {
+      const volume = from.slice('volume/'.length);
+      const isOwn = snapshots[own]?.parts.includes(from) === true || volumeInCopy(names, volume) === volume;
+      const snapshot = isOwn ? own : snapshots.findIndex(({ parts }) => parts.includes(from));
+      if (snapshots[snapshot]?.parts.includes(from))
+        mapping.parts.push({
+          snapshot,
+          from,
+          task: nameInCopy(names, spec.name),
+          to: `volume/${volumeInCopy(names, volume)}`,
+        });
+      else if (volume !== MEMBER_VOLUMES) mapping.notes.push(`the volume ${volume} is in no backup, and starts empty`);
+    }
+    if (
+      spec.backup !== undefined &&
+      own < 0 &&
+      !mapping.parts.some(({ task }) => task === nameInCopy(names, spec.name))
+    )
+      mapping.missing.push(spec.name);
+    if (keepsLayer(spec)) mapping.notes.push(`${label} starts without its changes to its own file system`);
+    if (spec.replicas > 1) mapping.notes.push(`${label} has one replica instead of ${spec.replicas}`);
+  }
+  return mapping;
+}

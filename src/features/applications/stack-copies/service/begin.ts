@@ -1,0 +1,239 @@
+import { createServer } from 'node:net';
+import { dataLocation } from '#core/state/data-location.ts';
+import { peerName } from '#core/state/peer-name.ts';
+import { taskNamed } from '#core/state/task-named.ts';
+import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import type { NodeId } from '#model/ids.ts';
+import { didYouMean } from '#model/suggest.ts';
+import { MAX_NOTE_LENGTH, MAX_NOTES } from '#model/task-copy.ts';
+import { networkMode } from '#model/task-network.ts';
+import { referencesOf } from '#model/task-secrets.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
+import { findNode, named } from '#services/api/views.ts';
+import { listen } from '#services/listeners.ts';
+import { deploymentCommands, draftTask } from '#features/applications/compose/core.ts';
+import { storeValues } from '#features/applications/compose/service.ts';
+import { slotHostname } from '#features/applications/container-tools/core.ts';
+import { hasSecret } from '#features/applications/secrets/model.ts';
+import { openEnv, sealEnv } from '#features/applications/secrets/service.ts';
+import { dataElsewhere, isStopped, servicesOf } from '#features/applications/stack-updates/core.ts';
+import { beginCopy, endCopy } from '../core/commands.ts';
+import { type Isolated, isolate } from '../core/isolate.ts';
+import { hasRunOn, memoryOf, rankMachines, whyUnfit } from '../core/machines.ts';
+import { mapParts } from '../core/parts.ts';
+import { relayedPort, unusedPorts, wantedPorts } from '../core/ports.ts';
+import { COPY_LIMITS, type Purpose, type StackCopy } from '../model.ts';
+import type { CopyRequest } from '../schemas.ts';
+import { type ChosenData, chooseData, ofFormerTasks } from './choose-data.ts';
+import { type CopyContext, expectRealStack } from './context.ts';
+import { type Definition, specsAt } from './specs-at.ts';
+
+// Plans a copy, and records it.
+
+export interface CopyOrder extends CopyRequest {
+  readonly stack: string;
+  readonly purpose: Purpose;
+  readonly lifetimeMs: number;
+  /** Instead of the specs of the backups' time. */
+  readonly specs?: readonly TaskSpec[];
+}
+
+export interface BegunCopy {
+  readonly copy: StackCopy;
+  /** By the name of a real task: what its copy has to do without. */
+  readonly lacks: Isolated['lacks'];
+}
+
+type Names = { readonly stack: string; readonly copy: string };
+
+function isolateOn(api: ApiContext, names: Names, specs: readonly TaskSpec[], node: NodeId): Isolated {
+  const state = api.driver.peer.state();
+  const own = isStopped(state, names.stack) ? [] : servicesOf(state, names.stack);
+  const stopped = own.flatMap(({ desired, spec }) => (desired === 'stopped' ? spec.name : []));
+  const isolated = isolate(specs, stopped, {
+    ...{ ...names, node },
+    hasFilesOf: (spec) => hasRunOn(state, spec, node) || taskNamed(state, spec.name) === undefined,
+    memoryOf: (spec) => memoryOf(state, spec),
+    hostnameOf: (spec) => slotHostname(state, spec, 0),
+  });
+  const lacks = new Map(isolated.lacks);
+  for (const spec of specs.filter(({ name }) => !isolated.leftOut.has(name))) {
+    const others = dataElsewhere(state, [draftTask(spec, undefined)])?.map((task) => task.spec.name);
+    if (others !== undefined)
+      lacks.set(spec.name, [...(lacks.get(spec.name) ?? []), ...(others.length > 0 ? others : ['its external data'])]);
+  }
+  return { ...isolated, lacks };
+}
+
+/** Returns the best machine that has room. Throws a retryable error if none has. */
+async function chooseMachine(
+  { api, machine }: CopyContext,
+  order: CopyOrder,
+  { names, specs, data }: { names: Names; specs: readonly TaskSpec[]; data: Pick<StackCopy, 'snapshots' | 'parts'> },
+  signal: AbortSignal,
+): Promise<Isolated & { readonly node: NodeId }> {
+  const { peer } = api.driver;
+  const view = api.driver.clusterView();
+  const ranked = order.node === undefined ? rankMachines(view, specs, data.snapshots) : [findNode(peer, order.node)];
+  const reasons: string[] = [];
+  for (const node of ranked) {
+    const isolated = isolateOn(api, names, specs, node);
+    const reason =
+      whyUnfit(view, isolated.specs, node) ??
+      (await machine.whyNoRoom(node, data, signal).catch((error: unknown) => toTaskOrgError(error).message));
+    if (reason === undefined) return { ...isolated, node };
+    reasons.push(`${peerName(view.state, node)}: ${named(peer, reason)}`);
+  }
+  throw new TaskOrgError(
+    'refused',
+    `no machine can run a copy of stack ${names.stack} (${reasons.slice(0, 3).join('; ')})`,
+    {
+      retryable: true,
+    },
+  );
+}
+
+async function isFreeHere(port: number): Promise<boolean> {
+  const server = createServer();
+  const isFree = await listen(server, { port }, 1).then(Boolean, () => false);
+  if (isFree) await new Promise((resolve) => server.close(resolve));
+  return isFree;
+}
+
+/** A service that shares another's network is reached through that one. */
+async function withPorts(api: ApiContext, order: CopyOrder, real: readonly TaskSpec[], copies: readonly TaskSpec[]) {
+  const { publish = [] } = order;
+  const services = copies.flatMap(({ service }) => service ?? []);
+  for (const { service } of publish)
+    if (!services.includes(service))
+      throw new TaskOrgError(
+        'not_found',
+        `publish: the copy has no service ${service}${didYouMean(service, services)}`,
+      );
+  const free = unusedPorts(api.driver.peer.state(), Buffer.from(api.random.bytes(2)).readUInt16BE());
+  const specs: TaskSpec[] = [];
+  let count = 0;
+  for (const copy of copies) {
+    const own = real.find(({ name }) => name === copy.copyOf?.task) as TaskSpec;
+    const sharers = copies.filter((one) => one === copy || one.namespaces?.network === copy.name);
+    const asked = publish.flatMap(({ service, port }) => (sharers.some((one) => one.service === service) ? port : []));
+    const ports: TaskSpec['ports'] = [];
+    for (const wanted of networkMode(copy) === 'bridge' ? wantedPorts(own, asked) : []) {
+      let host = count++ < COPY_LIMITS.ports ? free.shift() : undefined;
+      while (host !== undefined && !(await isFreeHere(host))) host = free.shift();
+      if (host !== undefined) ports.push(relayedPort(wanted, host));
+    }
+    specs.push({ ...copy, ports });
+  }
+  return specs;
+}
+
+async function planData(
+  ctx: CopyContext,
+  names: Names,
+  chosen: ChosenData,
+  specs: readonly TaskSpec[],
+  signal: AbortSignal,
+) {
+  const all = [...chosen.items, ...ofFormerTasks(ctx, chosen, specs)];
+  const listed = [];
+  for (const { snapshot, source } of all)
+    listed.push({ set: snapshot.set, parts: await ctx.blobs.paths.call('parts', [source], { path: '' }, signal) });
+  const { parts, missing, notes } = mapParts(names, specs, listed);
+  if (all.length > COPY_LIMITS.snapshots || parts.length > COPY_LIMITS.parts)
+    throw new TaskOrgError(
+      'too_large',
+      `a copy has at most ${COPY_LIMITS.snapshots} data sets and ${COPY_LIMITS.parts} volumes`,
+    );
+  return { snapshots: all.map(({ snapshot }) => snapshot), parts, missing, notes };
+}
+
+function describeDifferences(api: ApiContext, specs: readonly TaskSpec[], { leftOut, lacks }: Isolated): string[] {
+  const state = api.driver.peer.state();
+  return specs.flatMap(({ name, service = name, volumes }) => {
+    if (leftOut.has(name)) return `${service} is left out: ${leftOut.get(name)}`;
+    const task = taskNamed(state, name);
+    const unsaved = (task ? dataLocation(state, task).leftBehind : []).filter(
+      (path) => !volumes.some((one) => one.path === path),
+    );
+    return [
+      ...(lacks.has(name) ? [`${service} runs without ${lacks.get(name)?.join(', ')}`] : []),
+      ...(unsaved.length > 0 ? [`${unsaved.join(', ')} of ${service} is in no backup, and starts empty`] : []),
+    ];
+  });
+}
+
+/** Stores the secrets and configs of that time that the cluster no longer has. They are removed with the copy. */
+async function storeMissing(api: ApiContext, copy: string, { values = [] }: Definition): Promise<void> {
+  const stored = await storeValues(api, copy, { tasks: [], values: [...values] }, true);
+  const isMissing = ({ kind, name }: (typeof values)[0]): boolean =>
+    !hasSecret(api.driver.peer.state(), kind, stored.get(`${kind}/${name}`) ?? name);
+  await storeValues(api, copy, { tasks: [], values: values.filter(isMissing) }, false);
+}
+
+async function record(api: ApiContext, copy: StackCopy, specs: readonly TaskSpec[], definition: Definition) {
+  const { name, stack } = copy;
+  const reseal = (spec: TaskSpec): TaskSpec => ({
+    ...spec,
+    env: sealEnv(api.dataKeys, name, openEnv(api.dataKeys, stack, spec.env)),
+  });
+  const deployment = { name, id: `copy.${name}`, source: `a copy of ${stack}`, specs: specs.map(reseal) };
+  try {
+    await storeMissing(api, name, definition);
+    const gone = specs
+      .flatMap(referencesOf)
+      .find(({ kind, source }) => !hasSecret(api.driver.peer.state(), kind, source));
+    if (gone !== undefined)
+      throw new TaskOrgError(
+        'not_found',
+        `stack ${stack} had the ${gone.kind} ${gone.source} then, which has been removed`,
+      );
+    for (const command of deploymentCommands(metaOf(api), deployment, (body) =>
+      beginCopy.create(metaOf(api), { copy, deployment: body }),
+    ))
+      await commitAndApply(api, `a copy of stack ${stack}`, command);
+  } catch (error) {
+    await api.driver.propose(endCopy.create(metaOf(api), { name, reason: 'it could not begin' }));
+    throw error;
+  }
+}
+
+/** Returns once the copy is in the records. If this throws, nothing is left of it. */
+export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSignal): Promise<BegunCopy> {
+  const { api } = ctx;
+  const { stack, purpose, lifetimeMs } = order;
+  expectOk(await api.driver.readCurrent(), `stack ${stack}`);
+  expectRealStack(api, stack);
+  const names = { stack, copy: `${stack.slice(0, 40)}-copy-${Buffer.from(api.random.bytes(2)).toString('hex')}` };
+  const chosen = await chooseData(ctx, stack, order, signal);
+  const definition = order.specs ? { specs: order.specs, notes: [] } : await specsAt(api, stack, chosen.atMs);
+  const { specs } = definition;
+  const wanted = isolateOn(api, names, specs, api.self).specs.map(({ copyOf }) => copyOf?.task);
+  if (wanted.length === 0) throw new TaskOrgError('refused', `no service of stack ${stack} can run in isolation`);
+  const included = specs.filter(({ name }) => wanted.includes(name));
+  const { missing, notes, ...data } = await planData(ctx, names, chosen, included, signal);
+  const unsaved = missing.filter(
+    (name) => purpose === 'check' || (purpose === 'update' && taskNamed(api.driver.peer.state(), name)?.spec.backup),
+  );
+  if (unsaved.length > 0 || (purpose === 'check' && data.parts.length === 0))
+    throw new TaskOrgError('not_found', `${unsaved.join(', ') || `stack ${stack}`} has no backup`, {
+      hint: `task-org backup now --stack ${stack}`,
+    });
+  const { node, ...isolated } = await chooseMachine(ctx, order, { names, specs, data }, signal);
+  const copies = purpose === 'look' ? await withPorts(api, order, specs, isolated.specs) : isolated.specs;
+  const { state, condition, wall } = api.driver.clusterView();
+  const copy: StackCopy = {
+    ...{ name: names.copy, stack, purpose, node, ...data },
+    createdAt: wall,
+    expiresAt: wall + lifetimeMs,
+    absent: [...state.peers.keys()].filter((id) => condition(id).kind !== 'ok'),
+    term: api.driver.peer.consensus().term,
+    notes: [...chosen.notes, ...definition.notes, ...describeDifferences(api, specs, isolated), ...notes]
+      .slice(0, MAX_NOTES)
+      .map((note) => note.slice(0, MAX_NOTE_LENGTH).toWellFormed()),
+  };
+  signal.throwIfAborted();
+  await record(api, copy, copies, definition);
+  return { copy, lacks: isolated.lacks };
+}

@@ -1,0 +1,127 @@
+import { commonInstants } from '#core/backup/instants.ts';
+import { ownerOf } from '#core/state/apply-data.ts';
+import type { ClusterState } from '#core/state/types.ts';
+import { backupOf, type ChunkId, completedAt, type DataSetId, dataSetOf, snapshotAt } from '#model/backups.ts';
+import { formatTime } from '#model/dates.ts';
+import { TaskOrgError } from '#model/errors.ts';
+import { isActive } from '#model/records.ts';
+import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
+import { findSlot, viewBackups } from '#services/api/views-data.ts';
+import type { SnapshotSource } from '#storage/paths/snapshot-paths.ts';
+import { dataOwnersOf, stackTasks } from '#features/applications/compose/model.ts';
+import { chooseBackups, instantAt } from '#features/data/backup/client.ts';
+import type { CopySnapshot, DataChoice } from '../model.ts';
+import type { CopyContext } from './context.ts';
+
+// Chooses the snapshots that a copy starts from, by the same rules as a restore of the stack.
+
+export interface Chosen {
+  readonly snapshot: CopySnapshot;
+  readonly source: SnapshotSource;
+}
+
+export interface ChosenData {
+  readonly items: readonly Chosen[];
+  /** The moment whose files and images the copy gets. Undefined: the present ones. */
+  readonly atMs: number | undefined;
+  readonly notes: readonly string[];
+}
+
+/** A copy runs one replica of each service, so it takes the data of the first. */
+const firstSet = (task: string): DataSetId => dataSetOf(task, 0);
+
+/** The data sets of the stack's tasks; after `down`, those that they left. */
+function setsOf(state: ClusterState, stack: string): DataSetId[] {
+  const tasks = stackTasks(state, stack);
+  if (tasks.length === 0) return dataOwnersOf(state, stack).map(firstSet);
+  return tasks.flatMap(({ spec }) => (spec.backup === undefined ? [] : firstSet(spec.name)));
+}
+
+function inCluster({ api, blobs }: CopyContext, set: DataSetId, root: string): Chosen[] {
+  const backup = backupOf(api.driver.peer.state().dataSets.get(set), root as ChunkId);
+  if (backup === undefined) return [];
+  const snapshot = { set, root: backup.root, at: completedAt(backup), sizeBytes: backup.sizeBytes };
+  return [{ snapshot: { ...snapshot, holders: [...backup.holders] }, source: blobs.paths.of(backup) }];
+}
+
+function fromCluster(ctx: CopyContext, stack: string, { atMs, backups: ids = [] }: DataChoice): ChosenData {
+  const { peer } = ctx.api.driver;
+  const state = peer.state();
+  const tasks = stackTasks(state, stack);
+  const away = tasks.find(({ spec }) => isOffsiteOnly(spec));
+  if (away !== undefined)
+    throw new TaskOrgError('refused', `the backups of ${away.spec.name} are only off-site`, { hint: 'add --offsite' });
+  const all = setsOf(state, stack).flatMap((id) =>
+    state.dataSets.has(id) ? { id, kept: viewBackups(peer, findSlot(peer, id)) } : [],
+  );
+  // A service that was added later has no backup of that time, and is not in the copy.
+  const isLater = ({ id, kept }: (typeof all)[0]): boolean =>
+    atMs !== undefined &&
+    (ownerOf(state, id)?.task.acceptedAt ?? 0) > atMs &&
+    snapshotAt(kept, atMs, completedAt) === undefined;
+  const items = all.filter((one) => one.kept.length > 0 && (!isLater(one) || all.every(isLater)));
+  const instants = commonInstants(items.length > 1 ? items.map(({ id }) => state.dataSets.get(id)) : []).map(
+    ({ at, roots, isManual }) => ({ at, backups: [...roots], isManual: isManual === true }),
+  );
+  const running = tasks.filter(isActive).map(({ spec }) => spec.name);
+  const instant = atMs === undefined ? undefined : instantAt({ items, instants, running, warnings: [] }, atMs);
+  const chosen = chooseBackups(items, ids, atMs, completedAt, instant?.backups);
+  const isNewest = atMs === undefined && ids.length === 0;
+  const isOneInstant = instants.some(({ backups }) => backups.every((id, i) => id === chosen[i]?.id));
+  const times = chosen.map(completedAt);
+  return {
+    items: chosen.flatMap(({ set, id }) => inCluster(ctx, set as DataSetId, id)),
+    atMs: isNewest ? undefined : times.length > 0 ? Math.max(...times) : atMs,
+    notes: isNewest || isOneInstant || chosen.length < 2 ? [] : ['its backups are from different moments'],
+  };
+}
+
+async function fromOffsite(
+  ctx: CopyContext,
+  stack: string,
+  choice: DataChoice,
+  signal: AbortSignal,
+): Promise<ChosenData> {
+  const { offsite, api } = ctx;
+  const { atMs = Number.POSITIVE_INFINITY } = choice;
+  const targets = typeof choice.offsite === 'string' ? [choice.offsite] : offsite.targets();
+  if (choice.backups !== undefined)
+    throw new TaskOrgError('invalid_input', 'backups: give a time for an off-site snapshot');
+  if (targets.length === 0)
+    throw new TaskOrgError('not_found', 'the cluster has no off-site target', { hint: 'task-org offsite add --help' });
+  const found: Chosen[] = [];
+  for (const target of targets)
+    for (const set of setsOf(api.driver.peer.state(), stack))
+      for (const { at, root, dataKeys } of await offsite.snapshots(target, set, signal))
+        if (at <= atMs)
+          found.push({
+            snapshot: { set, root, at, sizeBytes: 0, holders: [], target },
+            source: { root, dataKeys, fetch: (ids, until) => offsite.chunks(target, ids, until) },
+          });
+  const [newest] = found.map(({ snapshot }) => snapshot).sort((a, b) => b.at - a.at);
+  if (newest === undefined) {
+    const when = choice.atMs === undefined ? '' : ` from ${formatTime(choice.atMs)} or earlier`;
+    throw new TaskOrgError('not_found', `there is no off-site snapshot of stack ${stack}${when}`, {
+      hint: `task-org restore --stack ${stack} --offsite lists them`,
+    });
+  }
+  const items = found.filter(({ snapshot }) => snapshot.at === newest.at && snapshot.target === newest.target);
+  return { items, atMs: newest.at, notes: [] };
+}
+
+/** Throws not_found if there is no such backup. */
+export const chooseData = async (ctx: CopyContext, stack: string, choice: DataChoice, signal: AbortSignal) =>
+  choice.offsite === undefined ? fromCluster(ctx, stack, choice) : await fromOffsite(ctx, stack, choice, signal);
+
+/** The backups of that time of the tasks that the stack had then, and has no longer. */
+export function ofFormerTasks(ctx: CopyContext, { items, atMs }: ChosenData, specs: readonly TaskSpec[]): Chosen[] {
+  if (atMs === undefined || items.some(({ snapshot }) => snapshot.target !== undefined)) return [];
+  return specs.flatMap(({ name }) => {
+    const set = firstSet(name);
+    const { backups = [] } = ctx.api.driver.peer.state().dataSets.get(set) ?? {};
+    const last = backups.findLast((one) => completedAt(one) <= atMs);
+    return last === undefined || items.some(({ snapshot }) => snapshot.set === set)
+      ? []
+      : inCluster(ctx, set, last.root);
+  });
+}

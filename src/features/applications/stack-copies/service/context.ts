@@ -1,0 +1,21 @@
+import { TaskOrgError } from '#model/errors.ts';
+import { COPIES_VERSION } from '#model/task-copy.ts';
+import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
+import type { OffsiteReader } from '#features/data/offsite/service.ts';
+import type { CopyDataService } from '../machine/service.ts';
+import { stackCopies } from '../model.ts';
+
+export interface CopyContext {
+  readonly api: ApiContext;
+  readonly blobs: Pick<AgentBlobs, 'paths'>;
+  readonly offsite: OffsiteReader;
+  readonly machine: Pick<CopyDataService, 'whyNoRoom' | 'faultOf'>;
+}
+
+export function expectRealStack(api: ApiContext, stack: string): void {
+  expectVersion(api, COPIES_VERSION, 'task-org try');
+  const real = stackCopies.get(api.driver.peer.state(), stack)?.stack;
+  if (real !== undefined)
+    throw new TaskOrgError('invalid_input', `${stack} is itself a copy`, { hint: `task-org try ${real}` });
+}

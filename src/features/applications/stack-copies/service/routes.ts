@@ -1,0 +1,180 @@
+import type { ClusterState } from '#core/state/types.ts';
+import { peerName } from '#core/state/peer-name.ts';
+import type { Command } from '#model/commands.ts';
+import { TaskOrgError } from '#model/errors.ts';
+import { type ApiContext, commitAndApply, metaOf, proposeCommand, untilApplied } from '#services/api/context.ts';
+import { route, type Routes } from '#services/api/openapi.ts';
+import { ChangeView, itemsOf } from '#services/api/schemas.ts';
+import { whileWaited } from '#services/api/streaming.ts';
+import { findNode } from '#services/api/views.ts';
+import { revisionsOf } from '#features/applications/compose/core.ts';
+import { stackTasks } from '#features/applications/compose/model.ts';
+import { StackParams as params } from '#features/applications/compose/schemas.ts';
+import { firstFiring } from '#features/compute/jobs/core.ts';
+import { machines } from '#features/network/service-network/core.ts';
+import { cancelCheck, requestCheck, scheduleChecks } from '../core/checks.ts';
+import { endCopy } from '../core/commands.ts';
+import { describeFinding, findingsOf, serviceOf } from '../core/judge.ts';
+import {
+  COPY_DEFAULTS,
+  checkSchedules,
+  FailureLog,
+  failureLogs,
+  pendingChecks,
+  type StackCopy,
+  stackChecks,
+  stackCopies,
+} from '../model.ts';
+import { CheckBody, ChecksView, CopyRequest, CopyView, ScheduleBody } from '../schemas.ts';
+import { type CopyContext, expectRealStack } from './context.ts';
+
+/** A listing has no timers, so it takes a crashing service for failed and a running one for settled. */
+function viewCopy(api: ApiContext, copy: StackCopy): CopyView {
+  const view = api.driver.clusterView();
+  const { state } = view;
+  const { name, stack, purpose, node, createdAt, expiresAt, notes } = copy;
+  const tasks = stackTasks(state, name);
+  const [first] = findingsOf({ ...view, elapsed: () => Number.POSITIVE_INFINITY }, tasks);
+  const address = machines.get(state, node)?.address ?? '';
+  return {
+    ...{ name, stack, purpose, createdAt, expiresAt, notes },
+    node: peerName(state, node),
+    state:
+      first === undefined ? 'healthy' : first.phase === 'failed' || first.phase === 'blocked' ? 'failed' : 'starting',
+    problem: first === undefined ? '' : describeFinding(first),
+    backups: copy.snapshots.map(({ set, root, at, target }) => ({ set, id: root, at, ...(target && { target }) })),
+    ports: tasks.flatMap(({ spec }) =>
+      spec.ports.map(({ container, host, hostIp }) => ({
+        ...{ service: serviceOf(spec), container, host, address },
+        isLocal: hostIp === '127.0.0.1',
+      })),
+    ),
+  };
+}
+
+function copyRoutes(app: Routes, ctx: CopyContext): void {
+  const { api } = ctx;
+  const { state } = api.driver.peer;
+  function find(name: string): StackCopy {
+    const copy = stackCopies.get(state(), name);
+    if (copy !== undefined) return copy;
+    const ended = state().events.findLast(({ type, subject }) => type === 'stack.copy-ended' && subject === name);
+    throw new TaskOrgError('not_found', ended?.message ?? `no copy is called ${name}`, {
+      hint: 'task-org try lists the copies',
+    });
+  }
+
+  app.post(
+    '/stacks/:name/copies',
+    route('operator', 'Start an isolated, temporary copy of a stack from its backups', CopyView, {
+      params,
+      body: CopyRequest,
+    }),
+    async ({ params: { name: stack }, body }, reply) => {
+      const order = { lifetimeMs: COPY_DEFAULTS.lifetimeMs, ...body, stack, purpose: 'look' } as const;
+      const { copy } = await (await import('./begin.ts')).begin(ctx, order, whileWaited(reply));
+      return viewCopy(api, copy);
+    },
+  );
+  app.get('/copies', route('viewer', 'List the copies of stacks', itemsOf(CopyView)), () => ({
+    items: [...stackCopies.all(state()).values()]
+      .sort((a, b) => a.createdAt - b.createdAt)
+      .map((copy) => viewCopy(api, copy)),
+  }));
+  app.get('/copies/:name', route('viewer', 'One copy of a stack', CopyView, { params }), ({ params: { name } }) =>
+    viewCopy(api, find(name)),
+  );
+  app.delete(
+    '/copies/:name',
+    route('operator', 'End a copy, and delete what it has written', ChangeView, { params }),
+    async ({ params: { name } }) => {
+      await api.driver.readCurrent();
+      const change = await proposeCommand(api, name, endCopy, { name: find(name).name, reason: 'it was removed' });
+      await untilApplied(api, change.index);
+      return change;
+    },
+  );
+}
+
+function expectKnown(state: ClusterState, stack: string): void {
+  const hasChecks = [checkSchedules, stackChecks].some((table) => table.get(state, stack) !== undefined);
+  if (!hasChecks && stackTasks(state, stack).length + revisionsOf(state, stack).length === 0)
+    throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls lists them' });
+}
+
+function viewChecks(api: ApiContext, stack: string): ChecksView {
+  const state = api.driver.peer.state();
+  const [pending, schedule] = [pendingChecks.get(state, stack), checkSchedules.get(state, stack)];
+  const { results = [], passed } = stackChecks.get(state, stack) ?? {};
+  const copy = [...stackCopies.all(state).values()].find((one) => one.stack === stack && one.purpose === 'check');
+  const progress =
+    copy === undefined ? 'waiting for its turn' : viewCopy(api, copy).problem || 'its services are running';
+  return {
+    ...{ stack, items: results.toReversed() },
+    ...(passed && { passed }),
+    ...(pending && { pending: { id: pending.id, progress } }),
+    ...(schedule && { schedule }),
+  };
+}
+
+function checkRoutes(app: Routes, api: ApiContext): void {
+  const { peer } = api.driver;
+  const { waitTimeoutMs } = COPY_DEFAULTS;
+  async function change(stack: string, node: string | undefined, create: () => Command): Promise<ChecksView> {
+    await api.driver.readCurrent();
+    expectRealStack(api, stack);
+    if (node !== undefined) findNode(peer, node);
+    expectKnown(peer.state(), stack);
+    await commitAndApply(api, `stack ${stack}`, create());
+    return viewChecks(api, stack);
+  }
+
+  app.get(
+    '/stacks/:name/checks',
+    route('viewer', "The last checks of a stack's backups, and their schedule", ChecksView, { params }),
+    ({ params: { name } }) => {
+      expectKnown(peer.state(), name);
+      return viewChecks(api, name);
+    },
+  );
+  app.post(
+    '/stacks/:name/checks',
+    route('operator', 'Begin to check that a stack starts from its backups', ChecksView, { params, body: CheckBody }),
+    ({ params: { name: stack }, body }) =>
+      change(stack, body.node, () => requestCheck.create(metaOf(api), { stack, request: { waitTimeoutMs, ...body } })),
+  );
+  app.delete(
+    '/stacks/:name/checks',
+    route('operator', 'Cancel the check that is under way', ChecksView, { params }),
+    ({ params: { name: stack } }) => change(stack, undefined, () => cancelCheck.create(metaOf(api), { stack })),
+  );
+  app.put(
+    '/stacks/:name/checks/schedule',
+    route('operator', "Check a stack's backups on a schedule", ChecksView, { params, body: ScheduleBody }),
+    ({ params: { name: stack }, body }) => {
+      const times = { waitTimeoutMs, timezone: 'UTC', ...body };
+      const schedule = { ...times, nextAt: firstFiring(times, api.clock.wall()) };
+      return change(stack, body.node, () => scheduleChecks.create(metaOf(api), { stack, schedule }));
+    },
+  );
+  app.delete(
+    '/stacks/:name/checks/schedule',
+    route('operator', "Remove the schedule of a stack's checks", ChecksView, { params }),
+    ({ params: { name: stack } }) =>
+      change(stack, undefined, () => scheduleChecks.create(metaOf(api), { stack, schedule: null })),
+  );
+  app.get(
+    '/stacks/:name/checks/logs',
+    route('viewer', "The last output of a stack's last check or trial that failed", FailureLog, { params }),
+    ({ params: { name } }) => {
+      const log = failureLogs.get(peer.state(), name);
+      if (log === undefined) throw new TaskOrgError('not_found', `no check or trial of stack ${name} has failed`);
+      return log;
+    },
+  );
+}
+
+export function stackCopyRoutes(app: Routes, ctx: CopyContext): void {
+  copyRoutes(app, ctx);
+  checkRoutes(app, ctx.api);
+}

@@ -1,0 +1,195 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { dataSetOf } from '#model/backups.ts';
+import { toTaskOrgError } from '#model/errors.ts';
+import { LIMITS } from '#model/limits.ts';
+import type { TaskRecord } from '#model/records.ts';
+import type { TrialResult } from '#model/task-copy.ts';
+import { isOffsiteOnly } from '#model/task-spec.ts';
+import { type ApiContext, commitAndApply, metaOf, retrying } from '#services/api/context.ts';
+import { stackTasks } from '#features/applications/compose/model.ts';
+import { sameReplicas } from '#features/applications/rolling-updates/model.ts';
+import { isHealthy, servicesOf } from '#features/applications/stack-updates/core.ts';
+import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
+import { keepFailureLog } from '../core/checks.ts';
+import { endCopy } from '../core/commands.ts';
+import { describeFinding, type Finding, findingsOf, serviceOf } from '../core/judge.ts';
+import { type CheckRequest, type StackCopy, stackCopies } from '../model.ts';
+import { begin, type CopyOrder } from './begin.ts';
+import type { CopyContext } from './context.ts';
+import { outputOf } from './output.ts';
+
+// Starts a copy, judges it and removes it. The master does this for checks and for updates.
+
+const POLL_MS = 200;
+
+interface Trial {
+  readonly order: Omit<CopyOrder, 'lifetimeMs'>;
+  readonly waitTimeoutMs: number;
+  /** Whether the failure of this real task's copy counts. */
+  isJudged(task: string): boolean;
+  onProgress?(text: string): void;
+  readonly signal: AbortSignal;
+}
+
+/** What one copy has shown, before anybody is blamed. */
+interface Run {
+  readonly result: TrialResult;
+  /** Of a failure: the service's finding, what its copy lacked, and the output of all services. */
+  readonly failure?: { readonly finding: Finding; readonly lacks: readonly string[]; readonly output: string };
+}
+
+const cut = (text: string): string => text.slice(0, 1024).toWellFormed();
+
+const notTried = ({ clock }: ApiContext, reason: string, isTransient: boolean): TrialResult => ({
+  ...{ outcome: 'not-tried', at: clock.wall(), reason: cut(reason), notes: [] },
+  ...(isTransient && { isTransient }),
+});
+
+/** Returns the time that the services took, the finding that has ended the wait, or undefined if the copy has ended. */
+async function watch(api: ApiContext, name: string, trial: Trial): Promise<number | Finding | undefined> {
+  const { clock, driver } = api;
+  const timers = new Map<string, number>();
+  const elapsed = (key: string): number => {
+    if (!timers.has(key)) timers.set(key, clock.mono());
+    return clock.mono() - (timers.get(key) as number);
+  };
+  let [spentMs, startMs, before] = [0, 0, clock.mono()];
+  for (; ; await delay(POLL_MS, undefined, { signal: trial.signal })) {
+    const view = driver.clusterView();
+    if (stackCopies.get(view.state, name) === undefined) return undefined;
+    const tasks = stackTasks(view.state, name);
+    const findings = findingsOf({ ...view, elapsed }, tasks).filter(
+      ({ task, phase }) => phase === 'preparing' || trial.isJudged(task.spec.copyOf?.task ?? ''),
+    );
+    const [first] = findings;
+    if (first === undefined) return Math.round(startMs);
+    // Fetching images and data takes time in proportion to their size, and says nothing about the services.
+    const stepMs = first.phase === 'preparing' ? 0 : clock.mono() - before;
+    before = clock.mono();
+    if (first.phase !== 'settling') startMs = spentMs += stepMs;
+    if (first.phase === 'failed' || first.phase === 'blocked') return first;
+    if (spentMs >= trial.waitTimeoutMs)
+      return { ...first, text: `${first.text} after ${Math.round(spentMs / 1000)} s` };
+    trial.onProgress?.(describeFinding(first));
+  }
+}
+
+async function judge(
+  ctx: CopyContext,
+  copy: StackCopy,
+  trial: Trial,
+): Promise<Pick<Run, 'result'> & { finding?: Finding }> {
+  const { api, machine } = ctx;
+  const { name, node, notes, snapshots } = copy;
+  const seen = await watch(api, name, trial);
+  const backupAt = snapshots.length > 0 && { backupAt: Math.min(...snapshots.map(({ at }) => at)) };
+  const common = { at: api.clock.wall(), notes, ...backupAt };
+  if (seen === undefined) {
+    const ended = api.driver.peer.state().events.findLast(({ subject }) => subject === name);
+    return { result: { ...notTried(api, ended?.message ?? 'its copy has ended', true), notes } };
+  }
+  const fault = await machine.faultOf(node, name, trial.signal);
+  if (fault?.isDamaged && copy.purpose === 'check')
+    return { result: { ...common, outcome: 'failed', reason: cut(fault.reason) } };
+  if (fault !== undefined) return { result: { ...notTried(api, fault.reason, !fault.isDamaged), notes } };
+  if (typeof seen === 'number') return { result: { ...common, outcome: 'passed', reason: '', startMs: seen } };
+  const service = serviceOf(seen.task.spec);
+  return { result: { ...common, outcome: 'failed', reason: cut(describeFinding(seen)), service }, finding: seen };
+}
+
+/** Removes the copy however this ends. Throws only if the trial's signal aborts. */
+async function run(ctx: CopyContext, trial: Trial): Promise<Run> {
+  const { api } = ctx;
+  const { order, signal } = trial;
+  let name: string | undefined;
+  try {
+    const { copy, lacks } = await begin(ctx, { ...order, lifetimeMs: trial.waitTimeoutMs + LIMITS.dataWorkMs }, signal);
+    name = copy.name;
+    const { result, finding } = await judge(ctx, copy, trial);
+    if (finding === undefined) return { result };
+    const output = await outputOf(api, name, finding.task, signal);
+    return { result, failure: { finding, output, lacks: lacks.get(finding.task.spec.copyOf?.task ?? '') ?? [] } };
+  } catch (error) {
+    signal.throwIfAborted();
+    const { message, hint, retryable } = toTaskOrgError(error);
+    return { result: notTried(api, [message, hint].filter(Boolean).join('; '), retryable) };
+  } finally {
+    const reason = 'its trial has ended';
+    const end = (copy: string) => commitAndApply(api, copy, endCopy.create(metaOf(api), { name: copy, reason }));
+    // If this peer is no longer the master, its successor ends the copy.
+    if (name !== undefined) await retrying(api, end.bind(null, name)).catch(() => {});
+  }
+}
+
+async function keepOutput(api: ApiContext, { stack, purpose }: Trial['order'], text: string): Promise<void> {
+  const log = { at: api.clock.wall(), purpose, text };
+  await api.driver.propose(keepFailureLog.create(metaOf(api), { stack, log }));
+}
+
+const excused = (result: TrialResult, reason: string): TrialResult => ({
+  ...result,
+  outcome: 'not-tried',
+  reason: cut(reason),
+});
+
+/** A failure counts against the backups only if the service had all that it needs, and its container could be started. */
+export async function check(
+  ctx: CopyContext,
+  { stack, waitTimeoutMs, ...choice }: CheckRequest & { readonly stack: string },
+  signal: AbortSignal,
+): Promise<TrialResult> {
+  const order = { ...choice, stack, purpose: 'check' } as const;
+  const { result, failure } = await run(ctx, { order, waitTimeoutMs, isJudged: () => true, signal });
+  if (failure === undefined) return result;
+  const { finding, lacks, output } = failure;
+  await keepOutput(ctx.api, order, output);
+  if (lacks.length > 0)
+    return excused(result, `${result.reason}, but a copy of it has to do without ${lacks.join(', ')}`);
+  return finding.hasRun ? result : excused(result, result.reason);
+}
+
+/** The trial is of the present data, and the newest backups may be minutes old. */
+async function backUp({ data, driver }: ApiContext, stack: string, signal: AbortSignal): Promise<void> {
+  const { roots } = await data.takeInstant(stack, false);
+  for (const { spec, slots } of servicesOf(driver.peer.state(), stack)) {
+    const [set, place] = [dataSetOf(spec.name, 0), slots[0]?.state];
+    if (spec.backup !== undefined && !isOffsiteOnly(spec) && !roots.has(set) && place?.kind === 'assigned')
+      await data.backUpNow(set, place.node, signal);
+  }
+}
+
+/** A failure counts against the new versions only if the present ones pass in the same isolation, on the same backups. */
+export async function tryUpdate(ctx: CopyContext, request: Parameters<TryUpdate>[0]): Promise<TrialResult> {
+  const { api } = ctx;
+  const { stack, specs, waitTimeoutMs, onProgress, signal } = request;
+  onProgress('backing up its data');
+  // A service that keeps failing may have no new backup, and the new version may be what repairs it.
+  await backUp(api, stack, signal).catch(() => signal.throwIfAborted());
+  const view = api.driver.clusterView();
+  const present = servicesOf(view.state, stack);
+  const isUnchanged = ({ spec }: TaskRecord): boolean =>
+    specs.some((next) => next.name === spec.name && sameReplicas(spec, next));
+  const broken = present.filter((task) => task.desired === 'running' && isUnchanged(task) && !isHealthy(view, task));
+  const isJudged = (name: string): boolean => !broken.some(({ spec }) => spec.name === name);
+  const isOffsite = present.some(({ spec }) => isOffsiteOnly(spec));
+  const order = { stack, purpose: 'update', ...(isOffsite && { offsite: true as const }) } as const;
+  const trial = { waitTimeoutMs, isJudged, signal };
+  const { result, failure } = await run(ctx, { ...trial, order: { ...order, specs }, onProgress });
+  if (failure === undefined) return result;
+  await keepOutput(api, order, failure.output);
+  const control = await run(ctx, {
+    ...trial,
+    order: { ...order, specs: present.map(({ spec }) => spec) },
+    onProgress: (text) =>
+      onProgress(`${result.service} has failed, so the present versions are tried for comparison: ${text}`),
+  });
+  if (control.result.outcome === 'passed') return result;
+  const why = control.failure
+    ? 'the present versions fail in the same isolation too'
+    : 'the present versions could not be tried';
+  const { isTransient } = control.result;
+  return {
+    ...excused(result, `${result.reason}, but ${why} (${control.result.reason})`),
+    ...(isTransient && { isTransient }),
+  };
+}
