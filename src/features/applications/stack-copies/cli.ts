@@ -13,7 +13,7 @@ import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/sc
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { COPY_DEFAULTS, COPY_LIMITS, type DataChoice } from './model.ts';
 import type { ChecksView, CopyRequest, CopyView, FailureLogView } from './schemas.ts';
-import { describeCheck } from './text.ts';
+import { describeCheck } from './core/text.ts';
 
 const POLL_MS = 300;
 /** The command tolerates a silent peer for this long, because the peer may be restarting. */

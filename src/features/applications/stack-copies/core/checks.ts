@@ -17,7 +17,7 @@ import {
   stackChecks,
   stackCopies,
 } from '../model.ts';
-import { describeCheck } from '../text.ts';
+import { describeCheck } from './text.ts';
 import { removeCopy } from './commands.ts';
 
 // A check is requested in the records, so a new master carries out what its predecessor has left.

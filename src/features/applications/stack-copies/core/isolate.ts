@@ -1,4 +1,4 @@
-import { hash } from 'node:crypto';
+import { digestOf } from '#core/state/stable.ts';
 import { missingDevices } from '#model/devices.ts';
 import { bindGrants, isSystemPath, isTimeZoneBind, requiredGrants } from '#model/host-access.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -49,7 +49,7 @@ export interface Isolated {
 }
 
 const shortened = (name: string): string =>
-  name.length <= MAX_NAME ? name : `${name.slice(0, MAX_NAME - 9)}-${hash('sha256', name).slice(0, 8)}`;
+  name.length <= MAX_NAME ? name : `${name.slice(0, MAX_NAME - 9)}-${digestOf(name).slice(0, 8)}`;
 
 /** Replaces the stack's name at the start of a name, or puts the copy's in front. */
 export function nameInCopy({ stack, copy }: Pick<Isolation, 'stack' | 'copy'>, name: string): string {
