@@ -9,7 +9,10 @@ const CHUNKS_CACHED = 64;
 /** A file that is read in sequence is fetched in steps of this size, one step ahead. */
 const STEP_BYTES = 1024 * 1024;
 const MAX_PIECES_AHEAD = 16;
-const READERS_REMEMBERED = 64;
+/** With more files in use, the chunks that are fetched ahead would push each other out of the cache. */
+const MAX_FILES_AHEAD = 4;
+/** A file is in use if one of this many latest reads was for it, and did not reach its end. */
+const READS_REMEMBERED = 64;
 
 /** Reads any range of a snapshot's files. */
 export class FileRanges {
@@ -17,8 +20,9 @@ export class FileRanges {
   readonly #inodes: Inodes;
   /** Least recently used first. A chunk whose batch has failed resolves with undefined. */
   readonly #chunks = new Map<ChunkId, Promise<Uint8Array | undefined>>();
-  /** By inode, where the last read ended. */
-  readonly #readEnds = new Map<number, number>();
+  /** By the inode of each file in use, its last read. */
+  readonly #lastReads = new Map<number, { readonly end: number; readonly count: number }>();
+  #readCount = 0;
 
   constructor(reader: SnapshotReader, inodes: Inodes) {
     this.#reader = reader;
@@ -28,9 +32,10 @@ export class FileRanges {
   /** The result is shorter only at the end of the file. The caller must not change its bytes. */
   async read(file: Inode, start: number, length: number): Promise<Uint8Array[]> {
     const end = start + length;
-    const isSequential = this.#readEnds.get(file.number) === start;
-    setNewest(this.#readEnds, file.number, end, READERS_REMEMBERED);
-    const fetchEnd = isSequential ? (Math.ceil(end / STEP_BYTES) + 1) * STEP_BYTES : end;
+    const isSequential = this.#lastReads.get(file.number)?.end === start;
+    this.#noteRead(file, end);
+    const readsAhead = isSequential && this.#lastReads.size <= MAX_FILES_AHEAD;
+    const fetchEnd = readsAhead ? (Math.ceil(end / STEP_BYTES) + 1) * STEP_BYTES : end;
     const pieces: PlacedPiece[] = [];
     for await (const piece of this.#inodes.pieces(file, start)) {
       pieces.push(piece);
@@ -46,6 +51,13 @@ export class FileRanges {
       slices.push(bytes?.subarray(piece.from + from, piece.from + to) ?? new Uint8Array(to - from));
     }
     return slices;
+  }
+
+  #noteRead({ number, entry }: Inode, end: number): void {
+    this.#lastReads.set(number, { end, count: ++this.#readCount });
+    if (end >= entry.size) this.#lastReads.delete(number);
+    for (const [inode, { count }] of this.#lastReads)
+      if (count <= this.#readCount - READS_REMEMBERED) this.#lastReads.delete(inode);
   }
 
   #prefetch(ids: readonly ChunkId[]): void {

@@ -9,7 +9,7 @@ import { endOf, isInside, keyOf, type PartReader, type SnapshotReader } from './
 // A part of a snapshot as a file system sees it. A row's position in the index is its inode number and its offset in a directory,
 // so neither needs a table. Positions count from 1, which is the top directory.
 
-/** Only a search of the whole index finds a file's other names. With more leaves (200,000 small files), each name is a file of its own. */
+/** Only a search of the whole index finds a file's other names. With more leaves (130,000 small files), each name is a file of its own. */
 const MAX_LEAVES_SEARCHED = 1024;
 const FILES_REMEMBERED = 64;
 
@@ -51,10 +51,10 @@ export class Inodes {
   #last: { readonly index: number; readonly entries: readonly Entry[] } | undefined;
 
   /** Throws not_found if the snapshot lacks the part. */
-  static async open(reader: SnapshotReader, name: string): Promise<Inodes> {
+  static async open(reader: SnapshotReader, name: string, maxLeavesSearched = MAX_LEAVES_SEARCHED): Promise<Inodes> {
     const part = await reader.part(name);
     if (part.leaves.length === 0) throw new TaskOrgError('not_found', `the backup has no part ${name}`);
-    const links = part.leaves.length <= MAX_LEAVES_SEARCHED ? await countLinks(reader, part) : undefined;
+    const links = part.leaves.length <= maxLeavesSearched ? await countLinks(reader, part) : undefined;
     return new Inodes(reader, part, links);
   }
 

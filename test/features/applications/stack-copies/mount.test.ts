@@ -8,6 +8,7 @@ import { fileURLToPath } from 'node:url';
 import fc from 'fast-check';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
 import { readMounts } from '#adapters/host/mounts.ts';
+import { readText } from '#adapters/host/sysfs.ts';
 import { runProgram, tryProgram } from '#adapters/process/run-program.ts';
 import {
   mountOverlay,
@@ -40,7 +41,7 @@ function readableBy(uid: number): Buffer {
   return Buffer.from(Int32Array.of(2, ...entries.flatMap(([tag, rights, id]) => [tag | (rights << 16), id])).buffer);
 }
 
-describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', { timeout: 60_000 }, () => {
+describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', () => {
   const { trees, dir, end } = treesForTest();
   const store = openChunkFiles(chunksIn(dir));
   const deps = { blobs: { chunkOptions: chunksIn(dir) }, log: SILENT_LOG };
@@ -49,8 +50,11 @@ describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', { t
   const raw = (id: ChunkId): Uint8Array => store.raw(id) as Uint8Array;
   const mountPoints = (): string[] => readMounts().flatMap(({ point }) => (point.startsWith(dir) ? point : []));
   const sh = (cwd: string, script: string): Promise<string> => runProgram(['sh', '-ec', `cd "$0"; ${script}`, cwd]);
-  const servers = (pid = process.pid): number[] =>
-    fs.readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean).map(Number);
+  const servers = (): number[] =>
+    (readText(`/proc/self/task/${process.pid}/children`) ?? '')
+      .split(' ')
+      .filter((pid) => readText(`/proc/${pid}/cmdline`)?.includes('mount/server-main'))
+      .map(Number);
 
   afterEach(async () => {
     for (const mount of mounts.splice(0)) await mount.unmount();

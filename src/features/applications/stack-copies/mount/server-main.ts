@@ -7,6 +7,7 @@ import { packError, unpackError } from '#adapters/worker/messages.ts';
 import { PendingRequests } from '#driver/pending-requests.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { toTaskOrgError } from '#model/errors.ts';
+import { free } from '#storage/chunks/free.ts';
 import { type FetchChunks, SnapshotReader } from '#storage/paths/snapshot-reader.ts';
 import { type Answer, openFileSystem } from './file-system.ts';
 import { FETCH_TIMEOUT_MS, type FromServer, type MountRequest, type ToServer } from './messages.ts';
@@ -62,7 +63,9 @@ async function serve({ root, dataKeys, part, dir }: MountRequest): Promise<void>
       const { unique } = request;
       const finish = (result: Answer): void => {
         clearTimeout(deadlock);
-        channel.send(typeof result === 'number' ? reply(unique, result) : reply(unique, 0, ...result));
+        const encoded = typeof result === 'number' ? reply(unique, result) : reply(unique, 0, ...result);
+        channel.send(encoded);
+        free(encoded);
       };
       const isSynchronous = threadOf(message) === agentPid;
       const deadlock = isSynchronous ? setTimeout(finish, SYNCHRONOUS_CALL_MS, constants.errno.EDEADLK) : undefined;

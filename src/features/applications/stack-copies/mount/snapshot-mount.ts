@@ -60,8 +60,8 @@ export async function mountSnapshot(
   signal.throwIfAborted();
   const server = fork(PROGRAM, {
     cwd: '/',
-    // V8 would otherwise keep enlarging its young generation.
-    execArgv: ['--max-semi-space-size=4'],
+    // With these limits, V8 collects garbage long before the heap reaches them.
+    execArgv: ['--max-semi-space-size=4', '--max-old-space-size=256'],
     serialization: 'advanced',
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
   });
