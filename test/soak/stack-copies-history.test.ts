@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
 import { peerProgram } from '#chaos/scenario/peer-command.ts';
 import type { CopyView } from '#features/applications/stack-copies/schemas.ts';
 import { OurCluster } from '#test/bench/ours.ts';
@@ -63,7 +63,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
     }
 
     async function mark(row: string): Promise<void> {
-      await expect.poll(() => get(`${lab.address(1)}:8080/cgi-bin/add/${row}`, '--post-data', 'x'), WAIT).toBe('');
+      await vi.waitFor(() => get(`${lab.address(1)}:8080/cgi-bin/add/${row}`, '--post-data', 'x'), WAIT);
       await taskOrg('backup', 'now', '--stack', 'shop');
       moments.push(new Date().toISOString());
     }

@@ -174,6 +174,9 @@ it.skipIf(lacks('lab', 'program:nft'))(
         ports: [{ host: 8080, container: 80, mode: 'ingress' }],
       }),
       serviceOf(7, { networks: [{ name: 'other', lan: true }], address: LAN }),
+      ...[9, 10]
+        .map((i) => serviceOf(i, { networks: [{ name: 'copy', internal: true }] }))
+        .map((one) => ({ ...one, spec: { ...one.spec, copyOf: { stack: 'shop', task: 't' } } })),
     ];
     const expected = {
       [`t3 ${FIXED}`]: 't2 10.201.0.3',
@@ -190,11 +193,17 @@ it.skipIf(lacks('lab', 'program:nft'))(
       [`t3 ${LAN}`]: 'none',
       't3 10.201.0.4': 't4 10.201.0.3',
       't8 192.0.2.200': 'refused',
+      // Unlike an internal network, a stack's copy does not reach its machine's servers at the gateway.
+      't3 10.201.0.1': 'machine 10.201.0.3',
+      't9 10.201.0.1': 'refused',
+      't8 10.201.0.1': 'refused',
+      't9 10.201.0.1:8080': 'none',
+      't9 10.201.0.10': 't10 10.201.0.9',
     };
-    const input = { ...sampleInput(services), stillInternal: ['10.201.0.8'] };
+    const input = { ...sampleInput(services), stillInternal: ['10.201.0.8'], stillIsolated: ['10.201.0.8'] };
     const output = execFileSync('unshare', ['-nmpf', 'sh', '-ec', MACHINE, 'sh', ...Object.keys(expected)], {
       encoding: 'utf8',
-      env: { ...PROGRAM_ENV, BRIDGE: input.topology.names.bridge, CONTAINERS: '2 3 4 6 7 8' },
+      env: { ...PROGRAM_ENV, BRIDGE: input.topology.names.bridge, CONTAINERS: '2 3 4 6 7 8 9 10' },
       input: updateScript('t', undefined, buildRules(input)),
     });
     expect(

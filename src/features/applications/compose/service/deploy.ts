@@ -82,6 +82,11 @@ export async function deploy(
     });
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
+  const real = stackTasks(peer.state(), name)[0]?.spec.copyOf?.stack;
+  if (real !== undefined)
+    throw new TaskOrgError('refused', `${name} is an isolated copy of stack ${real}, which cannot be changed`, {
+      hint: `to test edited files on a copy: task-org compose -p ${real} update --files --try`,
+    });
   expectAdoptionKept(peer.state(), name, request);
   const stale = revisionRefusal(peer.state(), name, request.revision);
   if (stale !== undefined) throw new TaskOrgError('refused', `stack ${name}: ${stale.reason}`);
