@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from './closed.ts';
+import { LIMITS } from './limits.ts';
 import { AbsolutePath } from './task-container.ts';
 
 // What other features need to know about the temporary copies of stacks. See src/features/applications/stack-copies/README.md.
@@ -16,6 +17,8 @@ export const COPY_SPEC_FIELDS = {
     Closed({
       stack: Name,
       task: Name,
+      /** The real names of its volumes, in their order. It is set if one of them has a seed. */
+      volumes: Type.Optional(Type.Array(Name, { maxItems: LIMITS.volumesPerTask })),
       /** The targets of the binds and shares that the real task may write to. The spec has them as read-only. */
       writable: Type.Optional(Type.Array(AbsolutePath(''), { maxItems: 128 })),
     }),

@@ -1,13 +1,8 @@
+import { schemeAt } from '#model/web-ports.ts';
 import type { NodeView, TaskView } from '#services/api/schemas.ts';
 
 // Where a browser reaches a task's domains and published ports.
 
-/** Container ports of well-known services that do not speak HTTP. */
-const NOT_HTTP = [
-  21, 22, 23, 25, 53, 110, 139, 143, 389, 445, 465, 587, 636, 853, 993, 995, 1433, 1883, 2222, 3306, 5432, 5672, 6379,
-  6881, 8883, 11_211, 25_565, 27_017, 51_413,
-];
-const HTTPS = [443, 8443, 9443];
 const ANY = ['*', '0.0.0.0', '[::]'];
 
 /** Without `url`, it is shown as text. */
@@ -55,8 +50,8 @@ export function addressesOf(task: Pick<TaskView, 'domains' | 'endpoints' | 'slot
   const address = (ip: string, port: number, target: string, machine: string, where: string): Address => {
     const host = hostOf(ip, machine, from);
     const container = Number.parseInt(target, 10);
-    const isWeb = target.endsWith('/tcp') && !NOT_HTTP.includes(container);
-    const scheme = HTTPS.includes(container) || port === 443 ? 'https' : 'http';
+    const isWeb = target.endsWith('/tcp') && schemeAt(container) !== undefined;
+    const scheme = port === 443 ? 'https' : schemeAt(container);
     const text = `${ANY.includes(ip) ? '' : `${ip}:`}${port}→${target}${where}`;
     return { text, url: host && isWeb && running.length > 0 ? `${scheme}://${host}:${port}` : undefined };
   };

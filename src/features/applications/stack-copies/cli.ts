@@ -6,6 +6,7 @@ import { formatEndpoint } from '#model/endpoint.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
+import { schemeAt } from '#model/web-ports.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { age, type Column, type Listing, note, print, printList } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
@@ -40,8 +41,14 @@ interface Options extends ScheduleOptions {
 
 const stackPath = (stack: string, rest: string): string => `/v1/stacks/${encodeURIComponent(stack)}/${rest}`;
 const copyPath = (name: string): string => `/v1/copies/${encodeURIComponent(name)}`;
-const urlOf = ({ address, host, container, isLocal }: CopyView['ports'][number]): string =>
-  `${[443, 8443, 9443].includes(container) ? 'https' : 'http'}://${formatEndpoint({ host: isLocal ? '127.0.0.1' : address, port: host })}`;
+
+function urlOf({ address, host, container, isLocal }: CopyView['ports'][number]): string {
+  const [scheme, endpoint] = [
+    schemeAt(container),
+    formatEndpoint({ host: isLocal ? '127.0.0.1' : address, port: host }),
+  ];
+  return scheme === undefined ? endpoint : `${scheme}://${endpoint}`;
+}
 
 const COLUMNS: readonly Column<CopyView>[] = [
   { title: 'COPY', value: ({ name }) => name },

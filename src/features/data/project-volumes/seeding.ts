@@ -55,7 +55,9 @@ export async function seedVolumes(
     const known = conflictRecords.get(ctx.peer.state(), `${taskId}.${volume}`);
     const writable = mounts.some(({ readOnly }) => !readOnly);
     const isRestored = replica.base?.chosen === true && known?.seed === seed;
-    const target = { project: spec.stack ?? '', volume, dir, seed, writable, isRestored };
+    // A stack's copy follows the choices and the merge base of the real volume.
+    const real = spec.copyOf?.volumes?.[spec.volumes.findIndex(({ name }) => name === volume)] ?? volume;
+    const target = { project: spec.copyOf?.stack ?? spec.stack ?? '', volume: real, dir, seed, writable, isRestored };
     const { last } = await seedVolume(ctx, target, signal);
     if (last === undefined || isCopy(spec)) continue;
     const lists = last.withheld ? [last.conflicts, last.deleted, last.overwritten] : [];

@@ -280,6 +280,12 @@ describe('the judgement of a copy', () => {
       ['db starting', 'app starting'],
     ],
     ['data that is being restored', { db: { ...waiting, cause: { kind: 'filling' } } }, 1e6, ['db preparing']],
+    [
+      'an image that nobody has',
+      { db: { state: 'failed', startedAt: null, cause: { kind: 'image-missing' } } },
+      20_000,
+      ['db unprepared'],
+    ],
     ['a container that cannot be created', { db: { state: 'failed', startedAt: null } }, 20_000, ['db blocked']],
   ])('of %s', (_, reports, elapsedMs, expected) => expect(judge(reports, elapsedMs)).toEqual(expected));
 

@@ -154,6 +154,11 @@ function networking(spec: TaskSpec, all: readonly TaskSpec[], runs: ReadonlySet<
   };
 }
 
+const originOf = ({ name, volumes }: TaskSpec, { stack }: Isolation): NonNullable<TaskSpec['copyOf']> => ({
+  ...{ stack, task: name },
+  ...(volumes.some(({ seed }) => seed !== undefined) && { volumes: volumes.map((volume) => volume.name) }),
+});
+
 /** The fields that every task of a copy has, including a group's owner. */
 function baseOf(spec: TaskSpec, isolation: Isolation): TaskSpec {
   const { runtime, image, command, args, env, workdir, user, cpus, memoryBytes, restart, stopSignal } = spec;
@@ -161,7 +166,7 @@ function baseOf(spec: TaskSpec, isolation: Isolation): TaskSpec {
     ...{ runtime, image, command, args, env, workdir, user, cpus, memoryBytes, restart, stopSignal },
     name: nameInCopy(isolation, spec.name),
     stack: isolation.copy,
-    copyOf: { stack: isolation.stack, task: spec.name },
+    copyOf: originOf(spec, isolation),
     volumes: spec.volumes.map(({ importedFrom: _, ...one }) => ({ ...one, name: volumeInCopy(isolation, one.name) })),
     ...(spec.group !== undefined && { group: nameInCopy(isolation, spec.group) }),
     reservations: { cpus: 0, memoryBytes: isolation.memoryOf(spec) },
@@ -189,7 +194,7 @@ function isolateService(spec: TaskSpec, all: readonly TaskSpec[], runs: Readonly
     ...(dependsOn.length > 0 && { dependsOn }),
     labels: LABELS,
     oomScoreAdj: FIRST_TO_BE_KILLED,
-    copyOf: { stack: isolation.stack, task: spec.name, ...(writable.length > 0 && { writable }) },
+    copyOf: { ...originOf(spec, isolation), ...(writable.length > 0 && { writable }) },
   };
   const missing = wanted.flatMap(({ task, required = true }) => (runs.has(task) || !required ? [] : task));
   return { copy, lacks: [...new Set([...mounts.lacks, ...rights.lacks, ...network.lacks, ...missing])] };

@@ -12,11 +12,11 @@ const CRASH_GRACE_MS = 20_000;
 const CRASHES = 3;
 
 /**
- * `preparing`: its machine fetches its image or data. `blocked`: its container could not be started, which says nothing about it.
+ * `preparing`: its machine fetches its image or data, and `unprepared`: it could not. `blocked`: the engine refuses its container.
  * `settling`: it runs, and has no health check. `starting` may still become `failed`.
  */
-export type Phase = 'failed' | 'blocked' | 'preparing' | 'starting' | 'settling';
-const BY_IMPORTANCE: readonly Phase[] = ['failed', 'blocked', 'preparing', 'starting', 'settling'];
+export type Phase = 'unprepared' | 'failed' | 'blocked' | 'preparing' | 'starting' | 'settling';
+const BY_IMPORTANCE: readonly Phase[] = ['unprepared', 'failed', 'blocked', 'preparing', 'starting', 'settling'];
 
 export interface Finding {
   readonly task: TaskRecord;
@@ -54,7 +54,7 @@ function examine(observer: Observer, task: TaskRecord, slot: SlotRecord): Findin
   if (cause?.kind === 'filling' || cause?.kind === 'image-transfer') return found('preparing', error || text);
   if (fact?.state !== 'backoff' && fact?.state !== 'failed') return found('starting', text);
   const isLooping = observer.elapsed(`${fact.state} ${task.id}`) >= CRASH_GRACE_MS;
-  if (fact.state === 'failed') return found(isLooping ? 'blocked' : 'starting', error || text);
+  if (fact.state === 'failed') return found(isLooping ? (cause ? 'unprepared' : 'blocked') : 'starting', error || text);
   return found(isLooping && restarts >= CRASHES ? 'failed' : 'starting', text);
 }
 
@@ -70,6 +70,10 @@ export function findingsOf(observer: Observer, tasks: readonly TaskRecord[]): Fi
         depth(a) - depth(b),
     );
 }
+
+/** Whether waiting longer would not help. */
+export const isFinal = ({ phase }: Finding): boolean =>
+  phase === 'unprepared' || phase === 'failed' || phase === 'blocked';
 
 export const serviceOf = ({ service, copyOf, name }: TaskRecord['spec']): string => service ?? copyOf?.task ?? name;
 

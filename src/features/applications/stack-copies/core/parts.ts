@@ -37,7 +37,8 @@ export function mapParts(
           task: nameInCopy(names, spec.name),
           to: `volume/${volumeInCopy(names, volume)}`,
         });
-      else if (volume !== MEMBER_VOLUMES) mapping.notes.push(`the volume ${volume} is in no backup, and starts empty`);
+      else if (volume !== MEMBER_VOLUMES && !spec.volumes.some(({ name, seed }) => name === volume && seed))
+        mapping.notes.push(`the volume ${volume} is in no backup, and starts empty`);
     }
     if (
       spec.backup !== undefined &&

@@ -14,7 +14,7 @@ import { firstFiring } from '#features/compute/jobs/core.ts';
 import { machines } from '#features/network/service-network/core.ts';
 import { cancelCheck, requestCheck, scheduleChecks } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
-import { describeFinding, findingsOf, serviceOf } from '../core/judge.ts';
+import { describeFinding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
 import {
   COPY_DEFAULTS,
   checkSchedules,
@@ -39,8 +39,7 @@ function viewCopy(api: ApiContext, copy: StackCopy): CopyView {
   return {
     ...{ name, stack, purpose, createdAt, expiresAt, notes },
     node: peerName(state, node),
-    state:
-      first === undefined ? 'healthy' : first.phase === 'failed' || first.phase === 'blocked' ? 'failed' : 'starting',
+    state: first === undefined ? 'healthy' : isFinal(first) ? 'failed' : 'starting',
     problem: first === undefined ? '' : describeFinding(first),
     backups: copy.snapshots.map(({ set, root, at, target }) => ({ set, id: root, at, ...(target && { target }) })),
     ports: tasks.flatMap(({ spec }) =>
@@ -72,7 +71,11 @@ function copyRoutes(app: Routes, ctx: CopyContext): void {
     }),
     async ({ params: { name: stack }, body }, reply) => {
       const order = { lifetimeMs: COPY_DEFAULTS.lifetimeMs, ...body, stack, purpose: 'look' } as const;
-      const { copy } = await (await import('./begin.ts')).begin(ctx, order, whileWaited(reply));
+      const signal = whileWaited(reply);
+      const { copy } = await (await import('./begin.ts')).begin(ctx, order, signal);
+      // A client that has gone does not know the copy's name.
+      if (signal.aborted)
+        await proposeCommand(api, stack, endCopy, { name: copy.name, reason: 'its start was interrupted' });
       return viewCopy(api, copy);
     },
   );

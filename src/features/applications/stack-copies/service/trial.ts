@@ -1,7 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { dataSetOf } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
-import { LIMITS } from '#model/limits.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TrialResult } from '#model/task-copy.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
@@ -12,7 +11,7 @@ import { isHealthy, servicesOf } from '#features/applications/stack-updates/core
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
 import { keepFailureLog } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
-import { describeFinding, type Finding, findingsOf, serviceOf } from '../core/judge.ts';
+import { describeFinding, type Finding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
 import { type CheckRequest, type StackCopy, stackCopies } from '../model.ts';
 import { begin, type CopyOrder } from './begin.ts';
 import type { CopyContext } from './context.ts';
@@ -21,6 +20,8 @@ import { outputOf } from './output.ts';
 // Starts a copy, judges it and removes it. The master does this for checks and for updates.
 
 const POLL_MS = 200;
+/** A copy that has not got its images and data by then ends, so that other stacks get their turn. */
+const MAX_PREPARATION_MS = 6 * 3_600_000;
 
 interface Trial {
   readonly order: Omit<CopyOrder, 'lifetimeMs'>;
@@ -67,7 +68,7 @@ async function watch(api: ApiContext, name: string, trial: Trial): Promise<numbe
     const stepMs = first.phase === 'preparing' ? 0 : clock.mono() - before;
     before = clock.mono();
     if (first.phase !== 'settling') startMs = spentMs += stepMs;
-    if (first.phase === 'failed' || first.phase === 'blocked') return first;
+    if (isFinal(first)) return first;
     if (spentMs >= trial.waitTimeoutMs)
       return { ...first, text: `${first.text} after ${Math.round(spentMs / 1000)} s` };
     trial.onProgress?.(describeFinding(first));
@@ -93,6 +94,9 @@ async function judge(
     return { result: { ...common, outcome: 'failed', reason: cut(fault.reason) } };
   if (fault !== undefined) return { result: { ...notTried(api, fault.reason, !fault.isDamaged), notes } };
   if (typeof seen === 'number') return { result: { ...common, outcome: 'passed', reason: '', startMs: seen } };
+  // A container that the engine refuses may be the fault of its image. One that never got that far says nothing.
+  if (seen.phase === 'unprepared' || (!seen.hasRun && seen.phase !== 'blocked'))
+    return { result: { ...notTried(api, describeFinding(seen), true), notes } };
   const service = serviceOf(seen.task.spec);
   return { result: { ...common, outcome: 'failed', reason: cut(describeFinding(seen)), service }, finding: seen };
 }
@@ -103,7 +107,11 @@ async function run(ctx: CopyContext, trial: Trial): Promise<Run> {
   const { order, signal } = trial;
   let name: string | undefined;
   try {
-    const { copy, lacks } = await begin(ctx, { ...order, lifetimeMs: trial.waitTimeoutMs + LIMITS.dataWorkMs }, signal);
+    const { copy, lacks } = await begin(
+      ctx,
+      { ...order, lifetimeMs: trial.waitTimeoutMs + MAX_PREPARATION_MS },
+      signal,
+    );
     name = copy.name;
     const { result, finding } = await judge(ctx, copy, trial);
     if (finding === undefined) return { result };
@@ -158,7 +166,7 @@ async function backUp({ data, driver }: ApiContext, stack: string, signal: Abort
   }
 }
 
-/** A failure counts against the new versions only if the present ones pass in the same isolation, on the same backups. */
+/** A failure counts against the new versions only if the present ones pass in the same isolation. */
 export async function tryUpdate(ctx: CopyContext, request: Parameters<TryUpdate>[0]): Promise<TrialResult> {
   const { api } = ctx;
   const { stack, specs, waitTimeoutMs, onProgress, signal } = request;
