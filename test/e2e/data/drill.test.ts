@@ -107,6 +107,20 @@ describe('a drill', { timeout: 240_000 }, () => {
     await ok('rm', '-f', '--volumes', 'fussy');
   });
 
+  it('that fails for a task of a stack points to the check of the whole stack', async () => {
+    const script = 'case $TASKORG_WORKDIR in */sandbox/*) exit 3;; esac; exec sleep 100000';
+    const app = { name: 'shop-app', stack: 'shop', runtime: 'process', command: ['sh', '-c', script] };
+    await cluster.call(1, 'PUT', '/v1/stacks/shop', { tasks: [{ ...app, volumes: [{ name: 'd', path: '/d' }] }] });
+    const { ok, task } = wordsAt(1, bed);
+    await until('it runs', WAIT_MS, async () => (await task('shop-app')).state === 'running');
+    await ok('backup', 'now', 'shop-app');
+    for (const what of [['shop-app.0'], ['--stack', 'shop']]) {
+      const failed = await bed.cli(1, ['drill', ...what]);
+      expect(failed).toMatchObject({ code: 1, stderr: expect.stringContaining('task-org try shop --check') });
+    }
+    await ok('rm', '-f', '--volumes', 'shop-app');
+  });
+
   it('whose agent dies leaves nothing', async () => {
     const { ok } = wordsAt(1, bed);
     const never = ['--health-cmd', 'false', '--health-retries', '1000', '--health-interval', '1h'];

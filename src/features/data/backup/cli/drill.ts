@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { tasksOfStack } from '#client/stack-tasks.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { TaskView } from '#services/api/schemas.ts';
 import type { DrillView } from '#services/api/schemas-data.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { bytes, type Column, note, printList } from '#terminal/output.ts';
@@ -37,6 +38,17 @@ async function setsToDrill(
     .flatMap(({ name, slots }) => slots.map(({ slot }) => ({ id: `${name}.${slot}` })));
 }
 
+/** A drill has no network, so a service may have failed only because it needs another. */
+async function pointToStackCheck(
+  client: ApiClient,
+  task: string | undefined,
+  stack: string | undefined,
+): Promise<void> {
+  const route = `/v1/tasks/${encodeURIComponent(task?.replace(/\.\d+$/, '') ?? '')}`;
+  const name = stack ?? (await client.get<TaskView>(route).catch(() => undefined))?.stack;
+  if (name) note(`A drill starts each service alone. If they need each other, run task-org try ${name} --check`);
+}
+
 export function drillCommand(program: Command): void {
   const command = program
     .command('drill [task]')
@@ -52,6 +64,7 @@ export function drillCommand(program: Command): void {
 The task goes on undisturbed. The replica reaches nothing and nobody: it has a network of its own, publishes no
 port, and all of it is removed afterwards. It passes when its health check does; without one it has to stay up
 for 3 seconds, or, where restart is "no", to end with exit code 0.
+For services that need each other, task-org try STACK --check starts the whole stack from its backups.
 ${examples('task-org drill db', 'task-org drill db --on node3', 'task-org drill web.1 --format json')}`,
   );
   clientAction(
@@ -72,10 +85,11 @@ ${examples('task-org drill db', 'task-org drill db --on node3', 'task-org drill 
         if (done.length > 0) printList({ items: done }, COLUMNS, (d) => d.set, format === undefined ? {} : { format });
       }
       const failed = done.filter((d) => !d.ok).length;
-      if (failed > 0)
-        throw new TaskOrgError('refused', `${failed} of ${done.length} would not have come back`, {
-          hint: `task-org backup verify ${task ?? 'TASK'} says whether it is the data`,
-        });
+      if (failed === 0) return;
+      await pointToStackCheck(client, task, stack);
+      throw new TaskOrgError('refused', `${failed} of ${done.length} would not have come back`, {
+        hint: `task-org backup verify ${task ?? 'TASK'} says whether it is the data`,
+      });
     },
   );
 }
