@@ -79,9 +79,9 @@ export function Field(props: FieldProps) {
   );
 }
 
-export const Check = ({ name, label }: { name: string; label: string }) => (
+export const Check = ({ name, label, initial }: { name: string; label: string; initial?: boolean | undefined }) => (
   <label>
-    <input type="checkbox" name={name} /> {label}
+    <input type="checkbox" name={name} defaultChecked={initial} /> {label}
   </label>
 );
 

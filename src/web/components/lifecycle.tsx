@@ -23,9 +23,14 @@ interface Target {
   readonly isManaged?: boolean;
 }
 
-export function taskTarget({ id, name, desired, managed }: TaskView): Target {
+export function taskTarget({ id, name, desired, managed, copyOf }: TaskView): Target {
   const verbs: Verb[] = desired === 'stopped' ? ['start'] : ['restart', 'stop'];
-  return { name, path: v1`/tasks/${id}`, verbs: managed ? verbs : [...verbs, 'remove'], isManaged: Boolean(managed) };
+  return {
+    name,
+    path: v1`/tasks/${id}`,
+    verbs: managed || copyOf ? verbs : [...verbs, 'remove'],
+    isManaged: Boolean(managed),
+  };
 }
 
 export const stackTarget = ({ name }: { name: string }): Target => ({

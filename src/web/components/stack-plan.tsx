@@ -22,8 +22,12 @@ type Planned = FilesDeployed & { readonly request: Request };
 const send = ({ name, ...body }: Request, dryRun: boolean, signal?: AbortSignal) =>
   call<FilesDeployed>('PUT', v1`/stacks/${name}/files`, { ...body, dryRun, removeOrphans: true }, signal);
 
-const sendAsUpdate = ({ name, recreate: _, ...body }: Request) =>
-  call<FilesDeployed>('PUT', v1`/stacks/${name}/updates/files`, { ...body, removeOrphans: true });
+const sendAsUpdate = ({ name, recreate: _, ...body }: Request, isTried: boolean) =>
+  call<FilesDeployed>('PUT', v1`/stacks/${name}/updates/files`, {
+    ...body,
+    removeOrphans: true,
+    ...(isTried && { update: { try: true } }),
+  });
 
 /** Whether the plan replaces, adds or removes a container of a stack that exists, in a way that an update can undo. */
 const canBeUpdate = ({ steps, irreversible, request }: Planned): boolean =>
@@ -82,12 +86,12 @@ const effectsOf = ({ steps, blocked }: FilesDeployed): string =>
 function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
   const { request, name, steps, mounts = [] } = plan;
   const after = { variables: {}, ...request };
-  const deploy = async (asUpdate: boolean): Promise<void> => {
+  const deploy = async (asUpdate: boolean, isTried: boolean): Promise<void> => {
     if (effectsOf(await send(request, true)) !== effectsOf(plan)) {
       toast.set({ text: 'Nothing was deployed, because the plan has changed. Review it again.', isError: true });
       return planAgain();
     }
-    const { revision, warnings } = await (asUpdate ? sendAsUpdate(request) : send(request, false));
+    const { revision, warnings } = await (asUpdate ? sendAsUpdate(request, isTried) : send(request, false));
     // Until the live view has the stack, its page would say "not found".
     for (let tries = 0; tries < 40 && !cluster.value?.tasks.some(({ stack }) => stack === name); tries++)
       await sleep(50);
@@ -99,7 +103,7 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
   };
   const submit = (form: FormData): Promise<void> => {
     setDeploying(true);
-    return deploy(form.has('update')).finally(() => setDeploying(false));
+    return deploy(form.has('update') || form.has('try'), form.has('try')).finally(() => setDeploying(false));
   };
   if (
     steps.every(({ action }) => action === 'unchanged') &&
@@ -142,6 +146,7 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
             A stack with data is stopped and backed up first. If the new version fails, the files, images and data go
             back together.
           </small>
+          <Check name="try" label="Make it an update that first runs on a copy of the data (--try)" />
         </>
       )}
     </Form>

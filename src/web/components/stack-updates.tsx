@@ -1,4 +1,5 @@
 import type { UpdatesView } from '#features/applications/stack-updates/model.ts';
+import { formatDuration, parseDurationMs } from '#model/human-units.ts';
 import { shortImageId } from '#model/image-reference.ts';
 import { zoneWarning } from '#model/typed-values.ts';
 import { ago, dateTime, NONE } from '../format.ts';
@@ -8,7 +9,18 @@ import { useQuery } from '../state/query.ts';
 import { Action, Check, Field, textOf } from './forms.tsx';
 import { Card, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
+import { FailureLog, Notes, TrialOutcome } from './trial.tsx';
 import { VerifyCheck, verifyIfChecked } from './verify-check.tsx';
+
+const TRY = 'First run the new version on a copy of the data (--try)';
+
+/** A cluster that is not fully upgraded refuses these fields, so they are sent only when set. */
+function precautionsOf(form: FormData) {
+  const age = textOf(form, 'minAge');
+  const minAgeMs = parseDurationMs(age);
+  if (age !== '' && minAgeMs === undefined) throw new Error('Minimum age: enter a duration such as 3d.');
+  return { try: form.has('try') || undefined, minAgeMs: minAgeMs || undefined };
+}
 
 export function StackUpdates({ stack }: { stack: string }) {
   const path = v1`/stacks/${stack}/updates`;
@@ -16,14 +28,16 @@ export function StackUpdates({ stack }: { stack: string }) {
   const newer = useCluster().tasks.filter((task) => task.stack === stack && task.newerImage);
   if (data === undefined) return null;
   const { items, schedule, canRollBack, excluded, warnings } = data;
+  const tried = items.find(({ trial }) => trial)?.trial;
   // The answer repeats the warnings that the dialog has shown.
   const send = (method: string, suffix: string, body?: object) => call(method, path + suffix, body).then(() => {});
-  const saveSchedule = (form: FormData) => {
+  const saveSchedule = async (form: FormData) => {
     const [cron, timezone] = [textOf(form, 'cron'), textOf(form, 'timezone')];
     const problem = cron !== '' && timezone !== schedule?.timezone && zoneWarning(timezone);
-    if (problem) return Promise.reject(new Error(problem));
+    if (problem) throw new Error(problem);
     const { nextAt: _, ...kept } = schedule ?? {};
-    return cron === '' ? send('DELETE', '/schedule') : send('PUT', '/schedule', { ...kept, cron, timezone });
+    if (cron === '') await send('DELETE', '/schedule');
+    else await send('PUT', '/schedule', { ...kept, cron, timezone, ...precautionsOf(form) });
   };
   const notes = [...excluded.map(({ service, reason }) => `${service} is left out: ${reason}`), ...warnings].map(
     (text) => <Notice key={text}>{text}</Notice>,
@@ -33,10 +47,13 @@ export function StackUpdates({ stack }: { stack: string }) {
       <Action
         label="Update now"
         done="Update started"
-        run={(form) => send('POST', '', { retry: form.has('retry'), force: form.has('force') || undefined })}
+        run={(form) =>
+          send('POST', '', { retry: form.has('retry'), force: form.has('force') || undefined, ...precautionsOf(form) })
+        }
       >
         <p>Pull the images of {stack}? If one is newer, a stack with data is stopped, backed up and started again.</p>
         {notes}
+        <Check name="try" label={TRY} />
         <Check name="retry" label="Also try versions that have failed (--retry)" />
         <Check name="force" label="Also take an image that would no longer find its volumes (--force)" />
       </Action>
@@ -53,6 +70,13 @@ export function StackUpdates({ stack }: { stack: string }) {
           required
           initial={schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone}
         />
+        <Field
+          label="Minimum age"
+          name="minAge"
+          initial={schedule?.minAgeMs ? formatDuration(schedule.minAgeMs) : ''}
+          hint="How long the cluster must have known an image, such as 3d. Empty for no wait."
+        />
+        <Check name="try" label={TRY} initial={schedule?.try} />
         {notes}
       </Action>
       {canRollBack && (
@@ -82,6 +106,8 @@ export function StackUpdates({ stack }: { stack: string }) {
         {schedule?.nextAt
           ? `Scheduled: ${schedule.cron} (${schedule.timezone}), next at ${dateTime(schedule.nextAt)}.`
           : 'No updates are scheduled.'}
+        {schedule?.minAgeMs && ` An image must be ${formatDuration(schedule.minAgeMs)} old.`}
+        {schedule?.try && ' It first runs on a copy.'}
       </p>
       {items.length > 0 && (
         <Table
@@ -90,6 +116,9 @@ export function StackUpdates({ stack }: { stack: string }) {
           columns={{
             Started: (one) => ago(one.startedAt),
             Outcome: (one) => <StateWithReason state={one.state} reason={one.summary} />,
+            ...(tried && {
+              Trial: ({ trial }: UpdatesView['items'][number]) => (trial ? <TrialOutcome trial={trial} /> : NONE),
+            }),
             Changes: ({ changes, edits = [] }) =>
               [
                 ...changes.map(({ service, to }) => `${service} ${shortImageId(to)}`),
@@ -98,6 +127,8 @@ export function StackUpdates({ stack }: { stack: string }) {
           }}
         />
       )}
+      <Notes notes={tried?.notes ?? []} of="the last trial's copy" />
+      {tried?.outcome === 'failed' && <FailureLog key={tried.at} stack={stack} />}
     </Card>
   );
 }

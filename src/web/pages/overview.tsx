@@ -1,4 +1,4 @@
-import { briefState } from '#features/monitoring/status/text.ts';
+import { briefState, realTasks } from '#features/monitoring/status/text.ts';
 import type { StrategyView } from '#features/compute/strategies/schemas.ts';
 import type { Failover } from '#features/monitoring/web-page/client.ts';
 import type { NodeLoad } from '#model/facts.ts';
@@ -227,7 +227,8 @@ function Losses() {
 }
 
 function Summary({ active }: { active: readonly TaskView[] }) {
-  const { nodes, tasks, quorum } = useCluster();
+  const { nodes, tasks: all, quorum } = useCluster();
+  const tasks = realTasks(all);
   const alive = nodes.filter(({ status }) => status === 'alive').length;
   const others = tasks.filter((task) => briefState(task) !== 'running');
   const running = tasks.length - others.length;
@@ -267,7 +268,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
 
 export function Overview() {
   const { nodes, tasks, failover, events } = useCluster();
-  const active = tasks.filter(({ state }) => state !== 'stopped' && state !== 'finished');
+  const active = realTasks(tasks).filter(({ state }) => state !== 'stopped' && state !== 'finished');
   const replicas = active.flatMap((task) =>
     task.slots.filter(({ state }) => state !== 'finished').map((slot) => ({ ...slot, task })),
   );

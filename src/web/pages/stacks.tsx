@@ -1,10 +1,12 @@
 import type { StackView } from '#features/applications/compose/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
+import { CopyNotice } from '../components/copy-notice.tsx';
 import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Repositories, StackGit } from '../components/git.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
 import { Card, Heading, Link, NotFound, Notice, PrimaryLink } from '../components/layout.tsx';
+import { lazy } from '../components/lazy.tsx';
 import { Lifecycle, stackTarget, TASK_ACTIONS } from '../components/lifecycle.tsx';
 import { TaskState } from '../components/outage.tsx';
 import { Logs } from '../components/logs.tsx';
@@ -16,6 +18,9 @@ import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
 import { TaskSections } from './task.tsx';
+
+const StackCopies = lazy(() => import('../components/stack-copies.tsx'), 'StackCopies');
+const CopyDetails = lazy(() => import('../components/stack-copies.tsx'), 'CopyDetails');
 
 export function Stacks() {
   const query = useQuery<{ items: StackView[]; removed?: string[] }>('/v1/stacks');
@@ -41,7 +46,7 @@ export function Stacks() {
             Services: (one) => one.status,
             Revision: (one) => one.revision,
             Updated: (one) => ago(one.updatedAt),
-            Source: (one) => one.source || NONE,
+            Source: (one) => (one.copyOf ? `temporary copy of ${one.copyOf}` : one.source || NONE),
           }}
         />
       </Card>
@@ -73,15 +78,24 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
   const addresses = useAddresses(6);
   const tasks = useCluster().tasks.filter(({ stack }) => stack === name);
   const task = tasks.find((one) => one.name === selected);
-  if (selected === 'edit' && task?.name !== selected) return <Edit kind="stacks" name={name} />;
-  if (selected === 'revisions' && task?.name !== selected) return <StackRevisions name={name} />;
+  const copyOf = tasks[0]?.copyOf;
+  if (selected === 'edit' && !task && !copyOf) return <Edit kind="stacks" name={name} />;
+  if (selected === 'revisions' && !task && !copyOf) return <StackRevisions name={name} />;
   return (
     <>
-      <Heading title={name}>
-        <a href={href('stacks', name, 'revisions')}>Revisions</a>
-        <EditLink to="stacks" name={name} />
-        <Lifecycle kind="stack" targets={[stackTarget({ name })]} onRemoved={() => navigate('stacks')} />
-      </Heading>
+      {copyOf ? (
+        <>
+          <Heading title={name} />
+          <CopyNotice of={copyOf} />
+          <CopyDetails name={name} stack={copyOf} />
+        </>
+      ) : (
+        <Heading title={name}>
+          <a href={href('stacks', name, 'revisions')}>Revisions</a>
+          <EditLink to="stacks" name={name} />
+          <Lifecycle kind="stack" targets={[stackTarget({ name })]} onRemoved={() => navigate('stacks')} />
+        </Heading>
+      )}
       {tasks.map(
         ({ name: service, update }) =>
           update &&
@@ -111,8 +125,13 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
           }}
         />
       </Card>
-      <StackGit stack={name} />
-      <StackUpdates stack={name} />
+      {!copyOf && (
+        <>
+          <StackGit stack={name} />
+          <StackUpdates stack={name} />
+          <StackCopies stack={name} />
+        </>
+      )}
       {task ? (
         <>
           <div class="heading">

@@ -1,6 +1,7 @@
 import { describeRecovery } from '#services/api/outage-text.ts';
 import type { SlotView, TaskDetail, TaskView, WhyView } from '#services/api/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
+import { CopyNotice } from '../components/copy-notice.tsx';
 import { Edit, EditLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
@@ -34,7 +35,7 @@ function Move({ task, replica }: Props & { replica: SlotView }) {
       node.role !== 'witness' &&
       node.id !== replica.nodeId,
   );
-  if (replica.state !== 'running' || targets.length === 0) return null;
+  if (task.copyOf || replica.state !== 'running' || targets.length === 0) return null;
   return (
     <Action
       label="Move"
@@ -165,10 +166,15 @@ const SECTIONS = {
   Definition,
 };
 
+/** A copy has no backups, and its definition never changes. */
+const NOT_FOR_COPIES = ['Files', 'Backups', 'Revisions'];
+
 export function TaskSections({ task, base, tab }: Props & { base: string[]; tab: string }) {
-  const sections = Object.entries(SECTIONS).filter(([name]) =>
-    name === 'Files' ? can('operator') && (task.data || task.group) : name !== 'Terminal' || can('operator'),
-  );
+  const sections = Object.entries(SECTIONS)
+    .filter(([name]) => !task.copyOf || !NOT_FOR_COPIES.includes(name))
+    .filter(([name]) =>
+      name === 'Files' ? can('operator') && (task.data || task.group) : name !== 'Terminal' || can('operator'),
+    );
   const [current, Section] = sections.find(([name]) => name.toLowerCase() === tab) ?? ['Summary', Summary];
   return (
     <>
@@ -181,13 +187,14 @@ export function TaskSections({ task, base, tab }: Props & { base: string[]; tab:
 export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] }) {
   const task = useCluster().tasks.find((one) => one.name === name || one.id === name);
   if (!task) return <NotFound what={`task named ${name}`} />;
-  if (tab === 'edit') return <Edit kind="tasks" name={task.name} />;
+  if (tab === 'edit' && !task.copyOf) return <Edit kind="tasks" name={task.name} />;
   const path = v1`/tasks/${task.id}`;
+  const isEditable = !task.managed && !task.copyOf;
   return (
     <>
       <Heading title={task.name} state={describeRecovery(task) ? 'recovering' : task.state}>
-        {!task.job && !task.managed && <EditLink to={task.stack ? 'stacks' : 'tasks'} name={task.stack || task.name} />}
-        {!task.managed && (
+        {!task.job && isEditable && <EditLink to={task.stack ? 'stacks' : 'tasks'} name={task.stack || task.name} />}
+        {isEditable && (
           <Action
             label="Scale"
             done="Task scaled"
@@ -204,6 +211,7 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
           <code>task-org domain configure</code> or <code>task-org address</code>.
         </Notice>
       )}
+      {task.copyOf && <CopyNotice of={task.copyOf} />}
       {task.error && <Notice>{task.error}</Notice>}
       <Operations task={task.name} />
       <TaskSections task={task} base={['tasks', name]} tab={tab} />

@@ -1,0 +1,46 @@
+import type { FailureLogView } from '#features/applications/stack-copies/schemas.ts';
+import type { TrialResult } from '#model/task-copy.ts';
+import { dateTime, duration } from '../format.ts';
+import { v1 } from '../state/api.ts';
+import { useQuery } from '../state/query.ts';
+import { can } from '../state/session.ts';
+import { Loaded, Notice } from './layout.tsx';
+
+// What the start of a copy has shown, in a check or before an update.
+
+const BADGES = {
+  passed: ['good', 'passed'],
+  failed: ['bad', 'failed'],
+  'not-tried': ['warn', 'not tried'],
+} as const;
+
+export function TrialOutcome({ trial: { outcome, reason, startMs } }: { trial: TrialResult }) {
+  const [tone, label] = BADGES[outcome];
+  return (
+    <>
+      <span class={`badge ${tone}`}>{label}</span> <small>{reason || `healthy after ${duration(startMs)}`}</small>
+    </>
+  );
+}
+
+export const Notes = ({ notes, of }: { notes: readonly string[]; of: string }) =>
+  notes.length > 0 ? <Notice tone="plain">{[`Notes on ${of}:`, ...notes].join('\n')}</Notice> : null;
+
+/** A stack keeps only the output of its last failure, so the summary says which that was. */
+function KeptOutput({ stack }: { stack: string }) {
+  const query = useQuery<FailureLogView>(v1`/stacks/${stack}/checks/logs`, { everyMs: Number.POSITIVE_INFINITY });
+  return (
+    <Loaded query={query}>
+      {({ at, purpose, text }) => (
+        <details>
+          <summary>
+            Output of the copy that failed in {purpose === 'update' ? 'a trial' : 'a check'} at {dateTime(at)}
+          </summary>
+          <pre>{text || 'Its services printed nothing.'}</pre>
+        </details>
+      )}
+    </Loaded>
+  );
+}
+
+export const FailureLog = ({ stack }: { stack: string }) => (can('operator') ? <KeptOutput stack={stack} /> : null);
