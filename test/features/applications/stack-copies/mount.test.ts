@@ -6,7 +6,7 @@ import { open, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import fc from 'fast-check';
-import { afterAll, afterEach, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { readMounts } from '#adapters/host/mounts.ts';
 import { readText } from '#adapters/host/sysfs.ts';
 import { runProgram, tryProgram } from '#adapters/process/run-program.ts';
@@ -196,6 +196,21 @@ describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', () 
     const read = await Promise.all(contents.slice(0, 16).map((_, i) => readFile(join(top, `${i}`))));
     expect(read.every((content, i) => contents[i]?.equals(content))).toBe(true);
     expect(() => fs.readFileSync(join(top, '16'))).toThrow();
+  });
+
+  it('falls back to a plain overlay where the kernel refuses its options', async () => {
+    const [original, programs] = [fresh(), fs.mkdtempSync(join(dir, 'bin-'))];
+    await sh(original, 'echo one > note');
+    const refusing = `#!/bin/sh\ncase "$*" in *metacopy*) exit 32;; esac\nPATH='${process.env.PATH}' exec mount "$@"\n`;
+    fs.writeFileSync(join(programs, 'mount'), refusing, { mode: 0o755 });
+    vi.stubEnv('PATH', `${programs}:${process.env.PATH}`);
+    const { top } = await mounted(original).finally(() => vi.unstubAllEnvs());
+    expect(
+      readMounts()
+        .find(({ point }) => point === top)
+        ?.options.join(),
+    ).not.toContain('volatile');
+    expect(await sh(top, 'echo two >> note; cat note')).toBe('one\ntwo\n');
   });
 
   it('leaves nothing after a refusal or an abort', async () => {
