@@ -84,13 +84,15 @@ export const reportedLedger = (machine: {
 const BLOCK_BYTES = 4096;
 export const allocatedFor = ({ files, sizeBytes }: DataSize): number => sizeBytes + files * BLOCK_BYTES;
 
+export const hasSpareInodes = ({ inodes }: Ledger, files: number): boolean =>
+  inodes === undefined || inodes.free - Math.min(0.1 * inodes.total, 10_000) >= files;
+
 /** A standby is created if as much again stays spare, and is kept while half as much is. `present` is the one that is there. */
 export function hasRoomForStandby(ledger: Ledger, wanted: DataSize, present: DataSize | undefined): boolean {
   const needed = (amountOf: (size: DataSize) => number): number =>
     present ? Math.max(0, amountOf(wanted) - amountOf(present)) + amountOf(wanted) / 2 : 2 * amountOf(wanted);
-  const { inodes } = ledger;
-  if (inodes && inodes.free - Math.min(0.1 * inodes.total, 10_000) < needed(({ files }) => files)) return false;
-  return roomFor('standby', ledger) >= needed(allocatedFor);
+  const neededFiles = needed(({ files }) => files);
+  return hasSpareInodes(ledger, neededFiles) && roomFor('standby', ledger) >= needed(allocatedFor);
 }
 
 /** A disk that was full needs this many times the minimum, so that a few deleted files do not bring tasks back. */

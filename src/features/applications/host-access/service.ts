@@ -9,7 +9,6 @@ import type { NodeId } from '#model/ids.ts';
 import { needsShare, SHARES_VERSION, type ShareReport } from '#model/shares.ts';
 import type { Bind, Share } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { watchDeadMounts } from './dead-mounts.ts';
@@ -110,7 +109,6 @@ export function createHostAccessService(
 
   /** An update replaces a replica without a new placement, so the machine applies the scheduler's rule again. */
   async function checkCreation(spec: TaskSpec, { source, readOnly }: Bind): Promise<string | undefined> {
-    if (isCopy(spec)) return 'a temporary copy changes nothing on its machine';
     const state = peer.state();
     if (!clusterSupports(state, HOST_PATHS_VERSION)) return 'some machines run an older release';
     const isWrittenHere = assignedSpecs().some(

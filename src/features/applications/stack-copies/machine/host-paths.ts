@@ -1,6 +1,7 @@
 import { hash } from 'node:crypto';
 import { mkdir } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
+import { readMounts } from '#adapters/host/mounts.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { isTimeZoneBind, isWithin } from '#model/host-access.ts';
 import type { Bind } from '#model/task-container.ts';
@@ -73,6 +74,11 @@ export class HostPaths {
       .sort((a, b) => a.path.length - b.path.length);
     if (isFile && (source === point || (readOnly && outermost === undefined))) return undefined;
     const top = isShare ? point : (outermost?.path ?? dirname(source));
+    const hidden = readMounts().flatMap((mount) =>
+      mount.point !== source && isWithin(mount.point, source) ? mount.point : [],
+    );
+    if (hidden.length > 0) this.#log.warn({ source, hidden }, 'a copy does not see the mounts below a host path');
+    if (found.kind === 'missing') this.#log.warn({ source }, 'a copy gets an empty directory for a missing host path');
     const { dir, isMounted } = await this.#layer(top, outermost?.kind !== 'missing');
     return isFile && !isMounted ? undefined : { dir, subPath: relative(top, source) };
   }

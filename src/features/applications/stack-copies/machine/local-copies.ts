@@ -1,5 +1,3 @@
-import { EngineApi } from '#adapters/docker/engine-api.ts';
-import { engineDirectories } from '#adapters/docker/images/engine-directories.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { pollUntil } from '#driver/retry.ts';
@@ -11,20 +9,25 @@ import { startRounds } from '#services/rounds.ts';
 import type { SpaceItem } from '#storage/blobs/space-keeper.ts';
 import { endCopy } from '../core/commands.ts';
 import { stackCopies } from '../model.ts';
+import { copiesOfExpiredBackups } from './kept-snapshots.ts';
 import { copiesDirectory, copyDirectory, namesIn, tasksIn } from './layout.ts';
 import type { MachineContext } from './parts.ts';
 import { removeCopyData } from './removal.ts';
-import { needsOf, shortageOf, spareBytes, usedBytes } from './room.ts';
+import { engineDisks, needsOf, shortageOf, spareBytes, usedBytes } from './room.ts';
 import { RunningCopy } from './running-copy.ts';
 import type { CopyData, CopyFault } from './messages.ts';
 
-// While this machine has a copy or the directory of one, a round compares them with the records and with the free disk space.
+// While copies use this machine's disk, a round compares them with the records and with the free space.
 
 const ROUND_MS = 500;
 /** For the engine's answers, and for a copy to give its space back. */
 const WAIT_MS = 10_000;
 /** Progress is gossiped to all machines, so a quick start reports none. */
 const QUIET_MS = 500;
+/** Between two attempts to remove a copy's data, and between the ends of two copies for lack of space. */
+const PAUSE_MS = 2000;
+/** An engine removes containers in the background, so the first attempts may find their volumes in use. */
+const FAILURES_BEFORE_WARNING = 5;
 const MAX_REASON_LENGTH = 512;
 
 export class LocalCopies {
@@ -34,8 +37,9 @@ export class LocalCopies {
   readonly #ending = new Map<string, string>();
   readonly #inTurn = serialQueue();
   #rounds: ReturnType<typeof startRounds> | undefined;
-  /** A container writes outside its volumes too, and the engine may be on another disk. */
-  #engineDirs: readonly string[] | undefined;
+  readonly #failures = new Map<string, { readonly count: number; readonly retryAt: number }>();
+  #engineDisks: readonly string[] = [];
+  #nextEndAt = 0;
   #isStopped = false;
 
   /** `interrupted` are the copies that an earlier agent has left. */
@@ -45,20 +49,21 @@ export class LocalCopies {
   }
 
   async prepare(replica: DesiredReplica, { signal, onProgress }: Parameters<PreStartHook>[1]): Promise<DesiredReplica> {
+    // Also for a copy that has ended, because an earlier hook may have created its directory again.
+    this.watch();
     const copy = stackCopies.get(this.#ctx.driver.peer.state(), replica.spec.stack ?? '');
     if (copy === undefined || this.#ending.has(copy.name) || this.#isStopped)
       throw new TaskOrgError('refused', 'the copy that it belongs to is ending');
     const running =
       this.#running.get(copy.name) ?? new RunningCopy(this.#ctx, copy, (reason) => this.#end(copy.name, reason));
     this.#running.set(copy.name, running);
-    this.watch();
     let isReported = false;
     const timer = setTimeout(() => {
       isReported = true;
       onProgress('putting the data of its backups in place', { kind: 'filling' });
     }, QUIET_MS);
     try {
-      if (replica.spec.runtime === 'docker') this.#engineDirs ??= await engineDirectories(new EngineApi(), signal);
+      if (replica.spec.runtime === 'docker') this.#engineDisks = await engineDisks(this.#ctx, signal);
       return await running.prepare(replica, signal);
     } finally {
       clearTimeout(timer);
@@ -91,10 +96,11 @@ export class LocalCopies {
 
   watch(): void {
     const { clock, log } = this.#ctx;
+    if (this.#isStopped) return;
     this.#rounds ??= startRounds(
-      { clock, pauseMs: ROUND_MS, retryMs: WAIT_MS },
+      { clock, pauseMs: ROUND_MS },
       () => this.#inTurn(() => this.#round()),
-      (error) => log.warn({ error: String(error) }, 'the data of a copy was not cleaned up; trying again'),
+      (error) => log.debug({ error: String(error) }, 'the copies on this machine were not reviewed'),
     );
   }
 
@@ -128,7 +134,7 @@ export class LocalCopies {
 
   #end(name: string, reason: string): void {
     if (!this.#ending.has(name)) this.#ending.set(name, reason.slice(0, MAX_REASON_LENGTH).toWellFormed());
-    if (!this.#isStopped) this.watch();
+    this.watch();
   }
 
   #endForSpace(name: string): void {
@@ -136,36 +142,47 @@ export class LocalCopies {
   }
 
   async #round(): Promise<void> {
-    const { driver, clock } = this.#ctx;
-    const names = this.#isStopped ? [] : this.#names();
-    if (names.length === 0) {
-      void this.#rounds?.stop();
+    const { peer } = this.#ctx.driver;
+    const [names, expired] = [this.#names(), copiesOfExpiredBackups(peer.state(), peer.self)];
+    const rounds = this.#rounds;
+    if (rounds === undefined || this.#isStopped) return;
+    if (names.length + expired.length === 0) {
       this.#rounds = undefined;
-      return;
+      return void rounds.stop();
     }
-    // One copy goes at a time, since that may be enough.
-    if (this.#ending.size === 0 && (await this.#isDiskShort())) {
-      const [largest] = await this.spaceItems();
-      if (largest !== undefined) this.#endForSpace(largest.id);
-    }
-    const reviews = names.map(async (name) => {
-      const reason = this.#ending.get(name);
-      if (stackCopies.get(driver.peer.state(), name) === undefined) {
-        if (await this.#hasStopped(name)) await this.#remove(name);
-      } else if (reason !== undefined)
-        await driver.propose(endCopy.create({ by: driver.peer.self, at: clock.wall() }, { name, reason }));
-    });
-    // A copy that cannot be removed must not delay the others, and no removal may overlap the next round.
-    await Promise.allSettled(reviews);
-    await Promise.all(reviews);
+    await Promise.all(names.map((name) => this.#review(name, rounds.signal)));
+    await this.#keepSpareRoom(expired);
   }
 
-  async #isDiskShort(): Promise<boolean> {
-    const signal = AbortSignal.timeout(WAIT_MS);
-    const dirs = [this.#ctx.dataDir, ...(this.#engineDirs?.slice(0, 1) ?? [])];
-    // An engine's directory may be closed to this user.
-    const spare = await Promise.all(dirs.map((dir) => spareBytes(this.#ctx, signal, dir).catch(() => 0)));
-    return spare.some((bytes) => bytes < 0);
+  /** Ends one copy at a time, since that may be enough. */
+  async #keepSpareRoom(expired: readonly string[]): Promise<void> {
+    const { clock, dataDir } = this.#ctx;
+    if (clock.mono() < this.#nextEndAt) return;
+    const spare = await Promise.all([dataDir, ...this.#engineDisks].map((dir) => spareBytes(this.#ctx, dir)));
+    if (spare.every((bytes) => bytes >= 0)) return;
+    const names = [...(await this.spaceItems()).map(({ id }) => id), ...expired];
+    const next = names.find((name) => !this.#ending.has(name));
+    if (next !== undefined) this.#endForSpace(next);
+    if (next !== undefined && expired.includes(next)) this.#ctx.blobs.noteRemoval();
+    this.#nextEndAt = clock.mono() + PAUSE_MS;
+  }
+
+  /** Takes the next step towards the end of a copy, if it is to end. Never rejects. */
+  async #review(name: string, signal: AbortSignal): Promise<void> {
+    const { driver, clock, log } = this.#ctx;
+    const [reason, { count = 0, retryAt = 0 } = {}] = [this.#ending.get(name), this.#failures.get(name)];
+    try {
+      if (stackCopies.get(driver.peer.state(), name) === undefined) {
+        if (clock.mono() >= retryAt && (await this.#hasStopped(name))) await this.#remove(name);
+      } else if (reason !== undefined) {
+        const command = endCopy.create({ by: driver.peer.self, at: clock.wall() }, { name, reason });
+        await unlessAborted(driver.propose(command), signal);
+      }
+    } catch (error) {
+      this.#failures.set(name, { count: count + 1, retryAt: clock.mono() + PAUSE_MS });
+      if (count === FAILURES_BEFORE_WARNING)
+        log.warn({ copy: name, error: String(error) }, 'the data of a copy cannot be removed yet');
+    }
   }
 
   /** Reconciliation removes the replicas. One that is still starting is in no runtime's list. */
@@ -194,5 +211,6 @@ export class LocalCopies {
     await removeCopyData(this.#ctx.dataDir, name, [this.#ctx.driver.peer.self]);
     this.#running.delete(name);
     this.#ending.delete(name);
+    this.#failures.delete(name);
   }
 }

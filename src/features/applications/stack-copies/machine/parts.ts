@@ -13,7 +13,7 @@ import { mountOverlay, mountSnapshot, type SnapshotMount } from '../mount/snapsh
 
 // Puts one part of a snapshot into a directory, by a restore or by a mount.
 
-export type MachineContext = Pick<FeatureContext, 'dataDir' | 'driver' | 'runtime' | 'notices' | 'clock' | 'log'> & {
+export type MachineContext = Pick<FeatureContext, 'dataDir' | 'driver' | 'runtime' | 'clock' | 'log'> & {
   readonly blobs: AgentBlobs;
   readonly offsite: OffsiteReader;
 };

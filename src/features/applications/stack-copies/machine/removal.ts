@@ -1,6 +1,7 @@
 import { rmdir } from 'node:fs/promises';
 import { releaseDataRoot } from '#adapters/docker/data-root-cleanup.ts';
 import { EngineApi } from '#adapters/docker/engine-api.ts';
+import { tryProgram } from '#adapters/process/run-program.ts';
 import { removeTree } from '#features/compute/job-files/service.ts';
 import { unmountBelow } from '../mount/snapshot-mount.ts';
 import { copiesDirectory, copyDirectory, namesIn, tasksIn } from './layout.ts';
@@ -14,6 +15,8 @@ export async function removeCopyData(dataDir: string, name: string, nodeIds: rea
   if (namesIn(tasksIn(dir, 'docker')).length > 0) await releaseDataRoot(new EngineApi(), nodeIds, dir);
   // This throws if a mount remains. Besides, a deletion in an overlay cannot reach the host's files.
   await unmountBelow(dir);
+  // A program does the bulk, to keep it off the event loop. An ordinary user must then still open read-only directories.
+  await tryProgram(['rm', '-rf', dir]);
   await removeTree(dir);
   await rmdir(copiesDirectory(dataDir)).catch(() => {});
 }

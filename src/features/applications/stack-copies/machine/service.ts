@@ -8,7 +8,8 @@ import { tryAsk } from '#services/remote/ask-peer.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { OffsiteReader } from '#features/data/offsite/service.ts';
-import { type StackCopy, stackCopies } from '../model.ts';
+import { stackCopies } from '../model.ts';
+import { copiesOfExpiredBackups, snapshotsKeptBy } from './kept-snapshots.ts';
 import { copiesDirectory, copyDirectory, namesIn } from './layout.ts';
 import type { LocalCopies } from './local-copies.ts';
 import { type CopyData, type CopyFault, checkAnswer, checkQuestion, type Question } from './messages.ts';
@@ -29,11 +30,10 @@ export interface CopyDataService extends FeatureService {
 /** Its pre-start hook must follow those of host access and of project volumes. */
 export function createCopyDataService(ctx: FeatureContext, blobs: AgentBlobs, offsite: OffsiteReader): CopyDataService {
   const { peer } = ctx.driver;
-  const recorded = (): StackCopy[] => [...stackCopies.all(peer.state()).values()];
   // The mounts of these copies have ended with the last agent, and a power cut may have damaged their files.
   const interrupted = new Set([
     ...namesIn(copiesDirectory(ctx.dataDir)),
-    ...recorded().flatMap(({ name, node }) => (node === peer.self ? name : [])),
+    ...[...stackCopies.all(peer.state()).values()].flatMap(({ name, node }) => (node === peer.self ? name : [])),
   ]);
   let loading: Promise<LocalCopies> | undefined;
   const local = (): Promise<LocalCopies> =>
@@ -41,13 +41,8 @@ export function createCopyDataService(ctx: FeatureContext, blobs: AgentBlobs, of
       ({ LocalCopies }) => new LocalCopies({ ...ctx, blobs, offsite }, interrupted),
     ));
 
-  // A backup may expire while a copy reads it. Only its holders keep it, so the copy's machine needs no room for it.
-  const neededHere = () =>
-    recorded().flatMap(({ snapshots }) => snapshots.filter(({ holders }) => holders.includes(peer.self)));
-  blobs.register({
-    inUse: () => neededHere().length > 0,
-    snapshots: async () => ({ roots: neededHere().map(({ root }) => root), held: new Set() }),
-  });
+  const kept = () => snapshotsKeptBy(peer.state(), peer.self).map(({ root }) => root);
+  blobs.register({ inUse: () => kept().length > 0, snapshots: async () => ({ roots: kept(), held: new Set() }) });
   blobs.space.register({ kinds: ['stack-copy'], list: async () => (await (await loading)?.spaceItems()) ?? [] });
 
   async function answer(question: Question, signal: AbortSignal): Promise<CopyFault | null> {
@@ -67,7 +62,15 @@ export function createCopyDataService(ctx: FeatureContext, blobs: AgentBlobs, of
     return found ?? undefined;
   }
 
-  const stop = async (): Promise<void> => await (await loading)?.stop();
+  const watch = (): void => void local().then((copies) => copies.watch());
+  const keepsExpired = (): boolean =>
+    stackCopies.all(peer.state()).size > 0 && copiesOfExpiredBackups(peer.state(), peer.self).length > 0;
+  const unsubscribe = ctx.notices.subscribe(({ type }) => type === 'records-changed' && keepsExpired() && watch());
+  async function stop(): Promise<void> {
+    unsubscribe();
+    await (await loading)?.stop();
+  }
+
   return {
     whyNoRoom: async (node, { snapshots, parts }, signal) =>
       (await ask(node, { roomFor: { snapshots, parts } }, signal))?.reason,
@@ -78,8 +81,8 @@ export function createCopyDataService(ctx: FeatureContext, blobs: AgentBlobs, of
         : undefined,
     preStart: async (replica, start) =>
       isCopy(replica.spec) ? await (await local()).prepare(replica, start) : replica,
-    start: async () => {
-      if (interrupted.size > 0) (await local()).watch();
+    start: () => {
+      if (interrupted.size > 0 || keepsExpired()) watch();
     },
     onRemoved: stop,
     stop,
