@@ -136,6 +136,8 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
     it('cannot be changed, joined or copied', async () => {
       const { name } = JSON.parse(await taskOrg('try', 'shop', '-d', '--format', 'json')) as CopyView;
       for (const args of [
+        ['compose', '-p', name, 'update'],
+        ['backup', 'now', `${name}-db`],
         ['scale', `${name}-app=2`],
         ['run', '-d', '--name', 'intruder', '--network', `${name}_default`, `${address}/db:latest`],
         ['compose', '-f', `${lab.homeInside}/shop/compose.yaml`, '-p', name, 'up', '-d', '-y'],
@@ -144,6 +146,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
           code: 1,
           stderr: expect.stringContaining('isolated copy'),
         });
+      expect((await attempt('try', 'shop-db')).stderr).toContain('task-org try shop');
       expect((await attempt('try', name)).stderr).toContain('is itself a copy');
       await taskOrg('compose', '-p', name, 'down');
       expect(await taskOrg('try', '--format', 'json')).toBe('');

@@ -16,6 +16,7 @@ import {
   newestBackup,
   partsOfDataSet,
 } from '#model/backups.ts';
+import { expectNoCopy } from './expect-no-copy.ts';
 import { isSpared } from './backup-marks.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
@@ -65,8 +66,10 @@ export function allSlotData(peer: Peer): SlotData[] {
 /** Of a task (name, id, part of an id; also a removed one's name), all slots; of `TASK.SLOT`, that one. Throws not_found. */
 export function findSlots(peer: Peer, text: string): SlotData[] {
   const state = peer.state();
-  const slotsOf = (task: TaskRecord): SlotData[] =>
-    task.slots.map((s) => slotData(peer, dataSetOf(task.spec.name, s.slot)));
+  const slotsOf = ({ spec, slots }: TaskRecord): SlotData[] => {
+    if (isCopy(spec)) expectNoCopy(state, spec.stack);
+    return slots.map((s) => slotData(peer, dataSetOf(spec.name, s.slot)));
+  };
   // Data is kept by name, so every exact name wins over a task id.
   const namedId = state.taskNames.get(text);
   if (namedId !== undefined) return slotsOf(findTask(peer, namedId));

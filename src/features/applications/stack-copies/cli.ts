@@ -12,6 +12,7 @@ import { age, type Column, type Listing, note, print, printList } from '#termina
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
+import { loadProjectTools } from '#features/applications/compose/client.ts';
 import { COPY_DEFAULTS, COPY_LIMITS, type DataChoice } from './model.ts';
 import type { ChecksView, CopyRequest, CopyView, FailureLogView } from './schemas.ts';
 import { describeCheck } from './core/text.ts';
@@ -179,15 +180,22 @@ async function remove(client: ApiClient, name: string): Promise<void> {
   }
 }
 
-async function run(client: ApiClient, name: string | undefined, options: Options): Promise<void> {
+/** The project in the present folder, if there is one. */
+async function projectHere(): Promise<string | undefined> {
+  const { findProjectName, localOptions, unlessInvalid } = await loadProjectTools();
+  return unlessInvalid(() => findProjectName(localOptions({ file: [] })));
+}
+
+async function run(client: ApiClient, given: string | undefined, options: Options): Promise<void> {
   const { format, ...flags } = options;
-  if (name === undefined && Object.keys(flags).length === 0)
+  if (given === undefined && Object.keys(flags).length === 0)
     return printList(
       await client.get<Listing<CopyView>>('/v1/copies'),
       COLUMNS,
       (copy) => copy.name,
       format ? { format } : {},
     );
+  const name = given ?? (await projectHere());
   if (!name)
     throw new TaskOrgError('invalid_input', 'expected the name of a stack', { hint: 'task-org compose ls lists them' });
   if (options.rm) return await remove(client, name);
@@ -209,7 +217,9 @@ export function tryCommand(program: Command): void {
   const option = (flags: string, help: string, ...conflicts: string[]) => new Option(flags, help).conflicts(conflicts);
   const command = program
     .command('try [stack]')
-    .description('run an isolated, temporary copy of a stack on the data of a backup; without a stack, list the copies')
+    .description(
+      'run an isolated, temporary copy of a stack on the data of a backup; without arguments, list the copies',
+    )
     .option('--at <when>', 'the last backups up to an age (2h), a time, a date or yesterday (default: the newest)')
     .addOption(option('--backup <ids>', 'these backups or branches, separated by commas', 'offsite', 'from'))
     .option('--offsite', "use off-site snapshots instead of the cluster's own backups")

@@ -7,7 +7,7 @@ import { taskNamed } from '#core/state/task-named.ts';
 import { stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { CONTROLLERS } from '#features/applications/stack-copies/core/controller.ts';
 import { isolate } from '#features/applications/stack-copies/core/isolate.ts';
-import { findingsOf } from '#features/applications/stack-copies/core/judge.ts';
+import { findingsOf, isFinal } from '#features/applications/stack-copies/core/judge.ts';
 import {
   COPY_LIMITS,
   checkSchedules,
@@ -260,36 +260,55 @@ describe('the judgement of a copy', () => {
       isAlive: () => true,
       elapsed: () => elapsedMs,
     };
-    return findingsOf(observer as never, stackTasks(c.state, COPY)).map(
-      ({ task, phase }) => `${task.spec.service} ${phase}`,
-    );
+    const findings = findingsOf(observer as never, stackTasks(c.state, COPY));
+    return [
+      ...findings.map(({ task, phase }) => `${task.spec.service} ${phase}`),
+      ...(isFinal(findings) ? ['final'] : []),
+    ];
   }
   const waiting = { state: 'starting', startedAt: null };
   const crashing = { state: 'backoff', exitCode: 1, restarts: 3 };
 
   it.each([
     ['healthy services', {}, 0, []],
+    [
+      'an application that crashes while its database recovers',
+      { db: { health: 'starting' }, app: crashing },
+      1e6,
+      ['app crashing', 'db checking'],
+    ],
+    [
+      'one that crashes while the image of its database is on its way',
+      { db: { ...waiting, cause: { kind: 'image-transfer' } }, app: crashing },
+      1e6,
+      ['db preparing', 'app crashing'],
+    ],
     ['a service without a check that has just started', { app: { health: 'none' } }, 9000, ['app settling']],
     ['one that has kept running', { app: { health: 'none' } }, 10_000, []],
     ['a service that crashes while its database may be starting', { app: crashing }, 19_000, ['app starting']],
-    ['one that keeps crashing', { db: crashing, app: waiting }, 20_000, ['db failed', 'app starting']],
+    ['one that keeps crashing', { db: crashing, app: waiting }, 20_000, ['db crashing', 'app starting', 'final']],
     [
       'a database that its application waits for',
       { db: { health: 'starting' }, app: waiting },
       1e6,
-      ['db starting', 'app starting'],
+      ['db checking', 'app starting'],
     ],
     ['data that is being restored', { db: { ...waiting, cause: { kind: 'filling' } } }, 1e6, ['db preparing']],
     [
       'an image that nobody has',
       { db: { state: 'failed', startedAt: null, cause: { kind: 'image-missing' } } },
       20_000,
-      ['db unprepared'],
+      ['db unprepared', 'final'],
     ],
-    ['a container that cannot be created', { db: { state: 'failed', startedAt: null } }, 20_000, ['db blocked']],
+    [
+      'a container that cannot be created',
+      { db: { state: 'failed', startedAt: null } },
+      20_000,
+      ['db blocked', 'final'],
+    ],
   ])('of %s', (_, reports, elapsedMs, expected) => expect(judge(reports, elapsedMs)).toEqual(expected));
 
   it.each(['finished', 'failed'] as const)('fails a service that has %s while the real one runs', (ended) =>
-    expect(judge({}, 0, ended)).toEqual(['db failed']),
+    expect(judge({}, 0, ended)).toEqual(['db failed', 'final']),
   );
 });

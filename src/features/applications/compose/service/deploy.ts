@@ -12,6 +12,7 @@ import { imageFor } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { expectNoCopy } from '#services/api/expect-no-copy.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { replaceData } from '#services/api/replace-data.ts';
 import { planSpace, type SpaceChange } from '#services/api/space-plan.ts';
@@ -82,11 +83,7 @@ export async function deploy(
     });
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
-  const real = stackTasks(peer.state(), name)[0]?.spec.copyOf?.stack;
-  if (real !== undefined)
-    throw new TaskOrgError('refused', `${name} is an isolated copy of stack ${real}, which cannot be changed`, {
-      hint: `to test edited files on a copy: task-org compose -p ${real} update --files --try`,
-    });
+  expectNoCopy(peer.state(), name);
   expectAdoptionKept(peer.state(), name, request);
   const stale = revisionRefusal(peer.state(), name, request.revision);
   if (stale !== undefined) throw new TaskOrgError('refused', `stack ${name}: ${stale.reason}`);

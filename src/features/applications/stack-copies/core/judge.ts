@@ -1,6 +1,7 @@
 import type { ClusterView } from '#core/master/cluster-view.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { hasEnded, type SlotRecord, type TaskRecord } from '#model/records.ts';
+import { shortList } from '#model/short-list.ts';
 import { problemOf, reportOf } from '#features/applications/stack-updates/core.ts';
 
 // Reads from the machines' reports whether the services of a copy work.
@@ -10,13 +11,26 @@ const UNCHECKED_MS = 10_000;
 /** A service may keep crashing for this long, because a service that it needs may still be starting. */
 const CRASH_GRACE_MS = 20_000;
 const CRASHES = 3;
+const NAMES_SHOWN = 5;
 
-/**
- * `preparing`: its machine fetches its image or data, and `unprepared`: it could not. `blocked`: the engine refuses its container.
- * `settling`: it runs, and has no health check. `starting` may still become `failed`.
- */
-export type Phase = 'unprepared' | 'failed' | 'blocked' | 'preparing' | 'starting' | 'settling';
-const BY_IMPORTANCE: readonly Phase[] = ['unprepared', 'failed', 'blocked', 'preparing', 'starting', 'settling'];
+/** In the order in which they explain why a copy does not work. */
+const PHASES = [
+  /** Its machine could not get its image or data. */
+  'unprepared',
+  'failed',
+  /** The engine refuses its container. */
+  'blocked',
+  /** Its machine fetches its image or data. */
+  'preparing',
+  'crashing',
+  'unhealthy',
+  /** It runs, and its health check has neither passed nor given up. */
+  'checking',
+  'starting',
+  /** It has only just started, and has no health check. */
+  'settling',
+] as const;
+type Phase = (typeof PHASES)[number];
 
 export interface Finding {
   readonly task: TaskRecord;
@@ -43,19 +57,21 @@ function examine(observer: Observer, task: TaskRecord, slot: SlotRecord): Findin
   const { state } = slot;
   const hasRun = startedAt !== null || restarts > 0 || ('exitCode' in state && state.exitCode !== null);
   const found = (phase: Phase, text: string): Finding => ({ task, phase, text, hasRun });
+  const hasLasted = (what: string, ms: number): boolean => observer.elapsed(`${what} ${task.id}`) >= ms;
   if (state.kind === 'finished') return mayEnd(observer, task) ? undefined : found('failed', 'exited with code 0');
   const text = problemOf(observer, task, slot);
   if (text === undefined) {
     const isUnchecked = fact?.health === 'none' && task.spec.runtime === 'docker' && !task.spec.volumesOnly;
-    const isSettling = isUnchecked && observer.elapsed(`running ${task.id} ${restarts}`) < UNCHECKED_MS;
-    return isSettling ? found('settling', 'has only just started, and has no health check') : undefined;
+    const isSettling = isUnchecked && !hasLasted(`running ${restarts}`, UNCHECKED_MS);
+    return isSettling ? found('settling', 'does not keep running') : undefined;
   }
   if (state.kind === 'failed') return found(hasRun ? 'failed' : 'blocked', text);
   if (cause?.kind === 'filling' || cause?.kind === 'image-transfer') return found('preparing', error || text);
-  if (fact?.state !== 'backoff' && fact?.state !== 'failed') return found('starting', text);
-  const isLooping = observer.elapsed(`${fact.state} ${task.id}`) >= CRASH_GRACE_MS;
-  if (fact.state === 'failed') return found(isLooping ? (cause ? 'unprepared' : 'blocked') : 'starting', error || text);
-  return found(isLooping && restarts >= CRASHES ? 'failed' : 'starting', text);
+  if (fact?.state === 'running') return found(fact.health === 'unhealthy' ? 'unhealthy' : 'checking', text);
+  if (fact?.state === 'failed' && hasLasted('refused', CRASH_GRACE_MS))
+    return found(cause ? 'unprepared' : 'blocked', error || text);
+  const isCrashing = fact?.state === 'backoff' && hasLasted('crashing', CRASH_GRACE_MS) && restarts >= CRASHES;
+  return found(isCrashing ? 'crashing' : 'starting', text);
 }
 
 /** What is wrong with the tasks, with the likeliest cause first. A service that waits for another comes after it. */
@@ -65,16 +81,25 @@ export function findingsOf(observer: Observer, tasks: readonly TaskRecord[]): Fi
     .flatMap((task) => task.slots.flatMap((slot) => examine(observer, task, slot) ?? []))
     .sort(
       (a, b) =>
-        BY_IMPORTANCE.indexOf(a.phase) - BY_IMPORTANCE.indexOf(b.phase) ||
-        Number(b.hasRun) - Number(a.hasRun) ||
-        depth(a) - depth(b),
+        PHASES.indexOf(a.phase) - PHASES.indexOf(b.phase) || Number(b.hasRun) - Number(a.hasRun) || depth(a) - depth(b),
     );
 }
 
-/** Whether waiting longer would not help. */
-export const isFinal = ({ phase }: Finding): boolean =>
-  phase === 'unprepared' || phase === 'failed' || phase === 'blocked';
+/** Whether waiting longer would not help. A service may crash for as long as its database is recovering. */
+export function isFinal([first, ...others]: readonly Finding[]): boolean {
+  if (first?.phase === 'crashing') return !others.some(({ phase }) => phase === 'checking');
+  return first?.phase === 'unprepared' || first?.phase === 'failed' || first?.phase === 'blocked';
+}
 
 export const serviceOf = ({ service, copyOf, name }: TaskRecord['spec']): string => service ?? copyOf?.task ?? name;
 
 export const describeFinding = ({ task, text }: Finding): string => `${serviceOf(task.spec)}: ${text}`;
+
+/** A start that goes as usual is described without the words of a failure. Empty if all services work. */
+export function describeProgress(findings: readonly Finding[]): string {
+  const [first] = findings;
+  if (first === undefined) return '';
+  if (PHASES.indexOf(first.phase) < PHASES.indexOf('checking')) return describeFinding(first);
+  const names = findings.flatMap(({ task }) => task.spec.service ?? []).sort();
+  return names.length === 0 ? 'starting' : `starting ${shortList(names, NAMES_SHOWN)}`;
+}

@@ -51,8 +51,8 @@ export class RunningCopy {
       await mkdir(join(tasksIn(this.#dir, spec.runtime), taskId), { recursive: true, mode: 0o700 });
       await syncDirectory(tasksIn(this.#dir, spec.runtime));
     });
-    for (const part of parts.filter(({ task }) => task === spec.name || task === spec.group))
-      if (!this.#placed.has(part)) await this.#step(signal, () => this.#placeOnce(part));
+    // No service starts before all data is in place, since it might give up on its database meanwhile.
+    for (const part of parts) if (!this.#placed.has(part)) await this.#step(signal, () => this.#placeOnce(part));
     const members = parts.find(({ task, to }) => task === spec.group && to === `volume/${MEMBER_VOLUMES}`);
     const rooted = {
       ...replica,

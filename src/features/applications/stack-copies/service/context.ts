@@ -1,7 +1,9 @@
+import { taskNamed } from '#core/state/task-named.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { COPIES_VERSION } from '#model/task-copy.ts';
 import { type ApiContext, expectVersion } from '#services/api/context.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
+import { stackTasks } from '#features/applications/compose/model.ts';
 import type { OffsiteReader } from '#features/data/offsite/service.ts';
 import type { CopyDataService } from '../machine/service.ts';
 import { stackCopies } from '../model.ts';
@@ -15,7 +17,11 @@ export interface CopyContext {
 
 export function expectRealStack(api: ApiContext, stack: string): void {
   expectVersion(api, COPIES_VERSION, 'task-org try');
-  const real = stackCopies.get(api.driver.peer.state(), stack)?.stack;
+  const state = api.driver.peer.state();
+  const owner = stackTasks(state, stack).length === 0 ? taskNamed(state, stack)?.spec.stack : undefined;
+  if (owner !== undefined)
+    throw new TaskOrgError('invalid_input', `${stack} is one task of a stack`, { hint: `task-org try ${owner}` });
+  const real = stackCopies.get(state, stack)?.stack;
   if (real !== undefined)
     throw new TaskOrgError('invalid_input', `${stack} is itself a copy`, { hint: `task-org try ${real}` });
 }

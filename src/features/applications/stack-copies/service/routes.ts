@@ -14,7 +14,7 @@ import { firstFiring } from '#features/compute/jobs/core.ts';
 import { machines } from '#features/network/service-network/core.ts';
 import { cancelCheck, requestCheck, scheduleChecks } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
-import { describeFinding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
+import { describeProgress, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
 import {
   COPY_DEFAULTS,
   checkSchedules,
@@ -28,19 +28,21 @@ import {
 import { CheckBody, ChecksView, CopyRequest, CopyView, ScheduleBody } from '../schemas.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
 
-/** A listing has no timers, so it takes a crashing service for failed and a running one for settled. */
+/** A listing has no timers. It takes a running service for settled, and dates every crash from the copy's beginning. */
 function viewCopy(api: ApiContext, copy: StackCopy): CopyView {
   const view = api.driver.clusterView();
   const { state } = view;
   const { name, stack, purpose, node, createdAt, expiresAt, notes } = copy;
   const tasks = stackTasks(state, name);
-  const [first] = findingsOf({ ...view, elapsed: () => Number.POSITIVE_INFINITY }, tasks);
+  const findings = findingsOf({ ...view, elapsed: () => view.wall - createdAt }, tasks).filter(
+    ({ phase }) => phase !== 'settling',
+  );
   const address = machines.get(state, node)?.address ?? '';
   return {
     ...{ name, stack, purpose, createdAt, expiresAt, notes },
     node: peerName(state, node),
-    state: first === undefined ? 'healthy' : isFinal(first) ? 'failed' : 'starting',
-    problem: first === undefined ? '' : describeFinding(first),
+    state: findings.length === 0 ? 'healthy' : isFinal(findings) ? 'failed' : 'starting',
+    problem: describeProgress(findings),
     backups: copy.snapshots.map(({ set, root, at, target }) => ({ set, id: root, at, ...(target && { target }) })),
     ports: tasks.flatMap(({ spec }) =>
       spec.ports.map(({ container, host, hostIp }) => ({

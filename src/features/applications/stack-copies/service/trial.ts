@@ -11,7 +11,7 @@ import { isHealthy, servicesOf } from '#features/applications/stack-updates/core
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
 import { keepFailureLog } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
-import { describeFinding, type Finding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
+import { describeFinding, describeProgress, type Finding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
 import { type CheckRequest, type StackCopy, stackCopies } from '../model.ts';
 import { begin, type CopyOrder } from './begin.ts';
 import type { CopyContext } from './context.ts';
@@ -68,10 +68,11 @@ async function watch(api: ApiContext, name: string, trial: Trial): Promise<numbe
     const stepMs = first.phase === 'preparing' ? 0 : clock.mono() - before;
     before = clock.mono();
     if (first.phase !== 'settling') startMs = spentMs += stepMs;
-    if (isFinal(first)) return first;
+    if (isFinal(findings)) return first;
+    if (first.phase === 'preparing') timers.clear();
     if (spentMs >= trial.waitTimeoutMs)
       return { ...first, text: `${first.text} after ${Math.round(spentMs / 1000)} s` };
-    trial.onProgress?.(describeFinding(first));
+    trial.onProgress?.(describeProgress(findings));
   }
 }
 
