@@ -10,7 +10,7 @@ import { editedShop, type Services, some } from './edited-shop.ts';
 import { pin, TIMING } from './shop.ts';
 
 export const PASSED: TrialResult = { outcome: 'passed', at: 0, reason: '', notes: [], startMs: 12_000 };
-export const FAILED: TrialResult = { outcome: 'failed', at: 0, reason: 'is unhealthy', service: 'app', notes: [] };
+export const FAILED: TrialResult = { outcome: 'failed', at: 0, reason: 'app: is unhealthy', service: 'app', notes: [] };
 export const NOT_TRIED: TrialResult = { outcome: 'not-tried', at: 0, reason: 'no machine has room', notes: [] };
 
 /** The master's steps on the real records. The test has to mock `untilGone` and `saveLastWrites`, since no container exists. */

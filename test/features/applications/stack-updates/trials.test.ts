@@ -74,7 +74,7 @@ describe('a trial that passes', () => {
       ...[0, false, false],
     ]);
     for (const phase of ['stopping it', 'closed to clients'])
-      expect(summaries.find((one) => one.includes(phase))).toContain('closed for about 12s');
+      expect(summaries.find((one) => one.includes(phase))).toContain('about 12s of downtime');
     expect([m.until(), m.pinOf('app').builtAt]).toEqual(['completed', 2]);
     m.expectSnapshot();
   });
@@ -139,7 +139,7 @@ describe('a trial that fails', () => {
     m.fire(TRY);
     expect([await m.outcome(), m.world.stops, m.task('app').specVersion]).toEqual(['skipped', 0, 1]);
     expect(m.pinOf('app')).toMatchObject({ ...pin(1), held: { builtAt: 2 } });
-    const message = expect.stringMatching(/app failed in the trial.*is unhealthy.*task-org try shop --logs/);
+    const message = expect.stringMatching(/failed its trial on a copy: app: is unhealthy.*task-org try shop --logs/);
     expect(m.alerts()).toMatchObject([{ type: 'update.failed', message }]);
     m.fire(TRY);
     expect([await m.outcome(), m.tryUpdate.mock.calls.length]).toEqual(['unchanged', 1]);

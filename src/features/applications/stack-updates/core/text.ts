@@ -31,17 +31,17 @@ const roughly = (ms: number): string => formatDuration(Math.max(1, Math.round(ms
 const timeOf = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`;
 
 export function describeTrial(stack: string, { outcome, reason, service, startMs = 0 }: TrialResult): string {
-  const why = fitted(reason, 3 / 4);
   if (outcome === 'passed') return `the trial has passed: the copy was healthy after ${roughly(startMs)}`;
-  if (outcome === 'not-tried') return `the new version could not be tried: ${why}`;
-  return `${service ?? 'the new version'} failed in the trial on a copy (${why}); its output: task-org try ${stack} --logs`;
+  const what = outcome === 'failed' ? 'failed its trial on a copy' : 'could not be tried';
+  const output = service === undefined ? '' : `; the copy's output: task-org try ${stack} --logs`;
+  return `the new version ${what}: ${fitted(reason, 3 / 4)}${output}`;
 }
 
 /** How long clients have to wait, judging by the trial. Empty without a trial. */
 export const describeExpectation = (trial: TrialResult | undefined): string =>
   trial?.startMs === undefined
     ? ''
-    : `; after its trial, expect it to be closed for about ${roughly(trial.startMs)}, plus the time of its backups`;
+    : ` (by its trial, expect about ${roughly(trial.startMs)} of downtime, plus the backups)`;
 
 export function describeWaiting({ services }: Waiting): string {
   const last = Math.max(...services.map(({ until }) => until));

@@ -8,7 +8,7 @@ import { fitted } from '../model.ts';
 import { isDue, propose, report, type Work } from './steps.ts';
 
 /** A trial's progress is recorded at most this often. */
-const WATCH_MS = 500;
+const WATCH_MS = 1000;
 /** A scheduled update whose trial has met a passing obstacle tries again after this time, while its window lasts. */
 const RETRY_MS = 120_000;
 
