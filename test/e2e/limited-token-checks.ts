@@ -80,6 +80,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       'PUT /v1/stacks/:name/files': { files: [{ path: 'compose.yaml', role: 'compose', text: '' }] },
       'PUT /v1/stacks/:name/updates/tasks': project('blog', web()),
       'PUT /v1/stacks/:name/updates/files': { files: [{ path: 'compose.yaml', role: 'compose', text: '' }] },
+      'PUT /v1/stacks/:name/checks/schedule': { cron: '0 4 * * *' },
       'POST /v1/stacks/:name/down': { volumes: [], tasks: [] },
       'POST /v1/stacks/:name/runs': { id: 'run-000000000000', task: {} },
       'POST /v1/stacks/:name/runs/:id/signal': { signal: 'SIGHUP' },

@@ -3,8 +3,8 @@ import { taskId } from '#model/ids.ts';
 import { isTag, repositoryOf } from '#model/image-reference.ts';
 import type { Permit } from '#services/api/context.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
-import { expectUnsharedTag, forbidden, isOwn, type Scope, stackOfName } from './scope.ts';
-import { checkSpecs, privilegeIn } from './scope-specs.ts';
+import { expectUnsharedTag, forbidden, isOwn, originalOf, type Scope, stackOfName, visibleStacks } from './scope.ts';
+import { checkSpecs, privilegeIn, privilegeOf } from './scope-specs.ts';
 
 // The routes that a limited token may call, if its role allows them. Every other route is refused.
 
@@ -17,6 +17,7 @@ type Request = FastifyRequest<{
     image?: string;
     stacks?: readonly string[];
     services?: string[];
+    offsite?: unknown;
     values?: { kind: string; name: string }[];
   };
 }>;
@@ -29,7 +30,7 @@ interface RouteRule {
 }
 
 function readable(scope: Scope, stack: string | undefined, what = `stack ${stack}`): string {
-  if (stack !== undefined && isOwn(scope, stack)) return stack;
+  if (stack !== undefined && visibleStacks(scope).has(stack)) return stack;
   throw forbidden(`${what} is outside this token's stacks: ${scope.stacks.join(', ')}`, 'name one of them');
 }
 
@@ -52,6 +53,7 @@ function stackOfTask(scope: Scope, { params }: Request): string {
 /** What a token of this scope may deploy in the stack. Throws forbidden if the stack is read-only for it. */
 export function permitOf(scope: Scope, stack: string): Permit {
   writable(scope, stack);
+  if (originalOf(scope, stack) !== undefined) throw forbidden(`${stack} is a temporary copy`, 'deploy the real stack');
   return (specs, dataFrom = [], values = []) => {
     for (const { kind, name } of values)
       if (stackOfName(scope, name, '_') !== stack)
@@ -117,6 +119,25 @@ function ownStacks(scope: Scope, { body }: Request): void {
   body.stacks = body.stacks?.map((stack) => readable(scope, stack)) ?? scope.stacks;
 }
 
+/** A copy has the stack's secrets and data. The handler passes the specs of the backups' time to `request.permit`. */
+function copyStack(scope: Scope, request: Request): void {
+  const stack = writable(scope, stackInPath(scope, request));
+  if (request.body.offsite !== undefined)
+    throw forbidden('offsite: a limited token cannot read off-site snapshots', 'use the backups in the cluster');
+  request.permit = (specs) => {
+    const privilege = privilegeOf(scope, stack, specs);
+    if (privilege)
+      throw forbidden(
+        `a limited token cannot copy stack ${stack} as it was, because of ${privilege}`,
+        'choose another time',
+      );
+  };
+}
+
+/** Only the name still tells whose a copy was once it has ended. */
+const copyInPath = (scope: Scope, { params: { name = '' } }: Request): string =>
+  readable(scope, originalOf(scope, name) ?? name.replace(/-copy-[0-9a-f]{4}$/, ''), `stack ${name}`);
+
 const OPEN: RouteRule = {};
 const READ_STACK: RouteRule = { check: stackInPath };
 const CHANGE_STACK: RouteRule = { check: (scope, request) => writable(scope, stackInPath(scope, request)) };
@@ -124,11 +145,10 @@ const DEPLOY_STACK: RouteRule = { check: (scope, request) => deploy(scope, reque
 const READ_TASK: RouteRule = { check: stackOfTask };
 const CHANGE_TASK: RouteRule = { check: (scope, request) => writable(scope, stackOfTask(scope, request)) };
 const ownItems = (key: string): RouteRule => ({
-  filter: (scope, { items, seenBy, oldestFactMs }: { items: Record<string, unknown>[] } & Record<string, unknown>) => ({
-    items: items.filter((item) => isOwn(scope, item[key])),
-    seenBy,
-    oldestFactMs,
-  }),
+  filter: (scope, { items, seenBy, oldestFactMs }: { items: Record<string, unknown>[] } & Record<string, unknown>) => {
+    const visible = visibleStacks(scope);
+    return { items: items.filter((item) => visible.has(item[key])), seenBy, oldestFactMs };
+  },
 });
 const isOwnTask = (scope: Scope, id = ''): boolean => isOwn(scope, scope.state.tasks.get(taskId(id))?.spec.stack);
 
@@ -175,6 +195,17 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
     check: (scope, request) => [writable(scope, stackInPath(scope, request)), ownRun(scope, request.params.id)],
   },
   'POST /v1/stacks/:name/runs/:id/signal': CHANGE_STACK,
+
+  'GET /v1/copies': ownItems('stack'),
+  'GET /v1/copies/:name': { check: copyInPath },
+  'DELETE /v1/copies/:name': { check: copyInPath },
+  'POST /v1/stacks/:name/copies': { check: copyStack },
+  'GET /v1/stacks/:name/checks': READ_STACK,
+  'GET /v1/stacks/:name/checks/logs': READ_STACK,
+  'POST /v1/stacks/:name/checks': { check: copyStack },
+  'DELETE /v1/stacks/:name/checks': CHANGE_STACK,
+  'PUT /v1/stacks/:name/checks/schedule': { check: copyStack },
+  'DELETE /v1/stacks/:name/checks/schedule': CHANGE_STACK,
 
   'GET /v1/domains': ownItems('stack'),
   'GET /v1/tasks': ownItems('stack'),

@@ -9,7 +9,7 @@ import { isAddedOwner, SEED_CONTENT } from '#model/task-mounts.ts';
 import { networksOf } from '#model/task-network.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
-import { forbidden, isOwn, type Scope, specsOf, stackOfName, taskNameProblem } from './scope.ts';
+import { forbidden, isOwn, originalOf, type Scope, specsOf, stackOfName, taskNameProblem } from './scope.ts';
 
 // What a limited token may put into a task. FIELDS has a rule for every field of a spec: add new rules there.
 
@@ -201,6 +201,25 @@ export function checkSpecs(scope: Scope, stack: string, specs: readonly TaskSpec
   if (problem) throw forbidden(`refused for a limited token: ${problem}`, 'change that in the Compose file');
 }
 
+/** The first thing beyond these rules in specs that the stack has, or once had. */
+export const privilegeOf = (scope: Scope, stack: string, specs: readonly TaskSpec[]): ReturnType<Rule> =>
+  first(specs, (spec) => problemOf(scope, stack, spec, spec));
+
+/** A copy may be from a time when its stack had more access. Its isolation leaves it only these kinds. */
+function privilegeOfCopy(scope: Scope, stack: string, spec: TaskSpec): ReturnType<Rule> {
+  const subject = { scope, stack, spec, isUnchanged: true };
+  const foreign = referencesOf(spec).find(({ kind, source }) => {
+    const { stack: owner, versionOf = source } = scope.lookups.secret(scope.state, kind, source) ?? {};
+    return owner !== stack && (owner !== spec.stack || stackOfName(scope, versionOf, '_') !== stack);
+  });
+  const problem =
+    FIELDS.binds(subject) || (spec.shares && 'a share') || (foreign && `the ${foreign.kind} ${foreign.source}`);
+  return problem && `${spec.name}: ${problem}`;
+}
+
 /** What an unlimited token has deployed in the stack beyond these rules. Any change, even of another service, could reach it. */
-export const privilegeIn = (scope: Scope, stack: string): ReturnType<Rule> =>
-  first(specsOf(scope), (spec) => spec.stack === stack && problemOf(scope, stack, spec, spec));
+export function privilegeIn(scope: Scope, stack: string): ReturnType<Rule> {
+  const [specs, original] = [specsOf(scope).filter((spec) => spec.stack === stack), originalOf(scope, stack)];
+  if (original === undefined) return privilegeOf(scope, stack, specs);
+  return privilegeIn(scope, original) || first(specs, (spec) => privilegeOfCopy(scope, original, spec));
+}

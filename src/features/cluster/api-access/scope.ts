@@ -6,6 +6,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { SecretKind } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { apiTokens } from './core.ts';
 
 // What belongs to the stacks of a limited token.
@@ -32,7 +33,22 @@ export interface Scope {
 export const forbidden = (problem: string, step: string): TaskOrgError =>
   new TaskOrgError('forbidden', problem, { hint: `${step}, or use a token that is not limited to stacks` });
 
-export const isOwn = ({ stacks }: Scope, stack: unknown): boolean => stacks.some((one) => one === stack);
+/** The real stack, if `stack` is a temporary copy. */
+export const originalOf = ({ state }: Scope, stack: unknown): string | undefined =>
+  state.tasks.values().find(({ spec }) => spec.copyOf && spec.stack === stack)?.spec.copyOf?.stack;
+
+/** A temporary copy is nobody's own, whatever its name. */
+export const isOwn = (scope: Scope, stack: unknown): boolean =>
+  scope.stacks.some((one) => one === stack) && originalOf(scope, stack) === undefined;
+
+/** The token's stacks and their copies. */
+export function visibleStacks(scope: Scope): Set<unknown> {
+  const visible = new Set<unknown>(scope.stacks);
+  for (const { spec } of scope.state.tasks.values())
+    if (spec.copyOf && scope.stacks.includes(spec.copyOf.stack)) visible.add(spec.stack);
+    else if (spec.copyOf) visible.delete(spec.stack);
+  return visible;
+}
 
 export const specsOf = ({ state }: Scope): TaskSpec[] =>
   [...state.tasks.values()].flatMap((task) => [task, ...(task.rollout?.held ?? [])]).map(({ spec }) => spec);
@@ -68,7 +84,9 @@ export function taskNameProblem(scope: Scope, stack: string, name: string): stri
 
 /** Throws if a task, revision, job or any other record outside `stacks` refers to the tag. */
 export function expectUnsharedTag(scope: Scope, image: string, stacks: readonly string[]): void {
-  const records = [...specsOf(scope), ...[...scope.state.tables.values()].flatMap((table) => [...table.values()])];
+  // A copy keeps the version that it has begun with.
+  const specs = specsOf(scope).filter((spec) => !isCopy(spec) || spec.imagePins === undefined);
+  const records = [...specs, ...[...scope.state.tables.values()].flatMap((table) => [...table.values()])];
   const others = records.filter((record) => !stacks.includes((record as Partial<TaskSpec> | null)?.stack ?? ''));
   if (imagesIn(others).includes(normalizeImage(image)))
     throw forbidden(`image: ${image} is also used by something that this token may not change`, 'choose another tag');

@@ -12,6 +12,14 @@ import { taskSpec } from '#test/model/fixtures.ts';
 
 export const COPY = 'shop-copy-ab12';
 export const [N1, N2] = [nodeId('n1'), nodeId('n2')];
+export const PIN = {
+  platform: 'linux/amd64',
+  id: 'i',
+  fingerprint: 'a'.repeat(32),
+  builtAt: 1,
+  source: 'n2',
+  newestSeenAt: 1,
+};
 export const META = { by: N1, at: wallMs(START) };
 
 /**
@@ -39,7 +47,7 @@ export async function copySite(isCopy: boolean, fields: Partial<TaskSpec> = {}, 
 
   const isolated = { priority: -1000, onPartition: 'stop', onNodeLoss: 'wait', constraints: ['node.id==n2'] } as const;
   const spec = { ...isolated, constraints: [...isolated.constraints], ...fields };
-  const times = { createdAt: START, expiresAt: START + 3_600_000 };
+  const times = { term: 1, createdAt: START, expiresAt: START + 3_600_000 };
   const lists = { absent: [], snapshots: [], parts: [], notes: [] };
   const copy = { name: COPY, stack: 'shop', purpose: 'look' as const, node: N2, ...times, ...lists };
   const specs = [specOf(COPY, { ...spec, copyOf: { stack: 'shop', task: 'shop-web' } })];

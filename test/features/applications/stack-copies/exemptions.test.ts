@@ -38,17 +38,9 @@ import { nodeFacts } from '#test/core/master/harness.ts';
 import { added } from '#test/features/monitoring/alerts/sender.ts';
 import { runInfo, temporaryDirectory } from '#test/features/monitoring/logs/bed.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
-import { COPY, type CopySite, copySite, META, N1, N2 } from './copy-site.ts';
+import { COPY, type CopySite, copySite, META, N1, N2, PIN } from './copy-site.ts';
 
 const GIB = 2 ** 30;
-const PIN = {
-  platform: 'linux/amd64',
-  id: 'i',
-  fingerprint: 'a'.repeat(32),
-  builtAt: 1,
-  source: 'n2',
-  newestSeenAt: 1,
-};
 const WITH_DATA = { volumes: [{ name: `${COPY}_data`, path: '/data', readOnly: false }], memoryBytes: GIB };
 const BIND = { source: '/srv/photos', target: '/photos', readOnly: true };
 const CRASHING = { state: 'backoff', error: 'exit code 1' } as const;
