@@ -21,7 +21,7 @@ export type { Handover } from './service/deploy.ts';
 export { editorOf, filesContexts } from './service/files-routes.ts';
 export { findStored } from './service/stored-files.ts';
 export { takeDown } from './service/take-down.ts';
-export { storeValues } from './service/specs.ts';
+export { storeValues, withStoredNames } from './service/specs.ts';
 
 const POLL_MS = 50;
 

@@ -69,7 +69,7 @@ const Seeds = Type.Array(Closed({ name: Type.String({ pattern: SEED_PATTERN }), 
   maxItems: LIMITS.dataSets,
 });
 
-const TaskSchema = Closed({
+export const TaskSchema = Closed({
   name: Type.String({ pattern: NAME_PATTERN }),
   /** A task document. The cluster that imports it validates the fields. */
   document: Type.Record(Type.String(), Type.Unknown()),

@@ -9,6 +9,7 @@ import { createRpc } from './service/rpc.ts';
 import { offsiteViews } from './service/views.ts';
 
 export type { OffsiteReader };
+export type { StoredStack } from './runner/protocol.ts';
 export { createLiveRestoreService } from './restore/routes.ts';
 export { openAccess, readConnection, withRecoveryKey } from './service/access.ts';
 

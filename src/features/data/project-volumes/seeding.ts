@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -52,6 +53,8 @@ export async function seedVolumes(
     const seed = mounts[0]?.seed;
     const dir = parts.find(({ name }) => name === `volume/${volume}`)?.path;
     if (seed === undefined || dir === undefined) continue;
+    // A copy from an off-site snapshot has got the files that the cluster lacks from there.
+    if (isCopy(spec) && newestOf(ctx, seed) === undefined && existsSync(join(dir, SEED_CONTENT))) continue;
     const known = conflictRecords.get(ctx.peer.state(), `${taskId}.${volume}`);
     const writable = mounts.some(({ readOnly }) => !readOnly);
     const isRestored = replica.base?.chosen === true && known?.seed === seed;

@@ -40,6 +40,23 @@ async function beforeRemoval(api: ApiContext, spec: TaskSpec, request: DeployReq
   return imagePins.length > 0 ? { ...spec, imagePins } : undefined;
 }
 
+/** `names` maps `KIND/NAME` to the name under which a value is stored. The paths in the container stay the same. */
+export function withStoredNames(spec: TaskSpec, names: ReadonlyMap<string, string>): TaskSpec {
+  const versioned = { ...spec };
+  for (const kind of SECRET_KINDS) {
+    const references = spec[`${kind}s`]?.map((one) => ({
+      ...(one.env === undefined && { target: one.source }),
+      ...one,
+      source: names.get(`${kind}/${one.source}`) ?? one.source,
+    }));
+    if (references) versioned[`${kind}s`] = references;
+  }
+  const stored = (name: string): string => names.get(`secret/${name}`) ?? name;
+  if (spec.shares)
+    versioned.shares = spec.shares.map((one) => (one.password ? { ...one, password: stored(one.password) } : one));
+  return versioned;
+}
+
 /** The specs as they would be stored. Changes nothing. */
 export async function resolveSpecs(api: ApiContext, stack: string, request: DeployRequest): Promise<TaskSpec[]> {
   const names = await storeValues(api, stack, request, true);
@@ -48,19 +65,7 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
     // Throws for an external one that does not exist.
     for (const { kind, source } of referencesOf(spec))
       if (!names.has(`${kind}/${source}`)) secretValue(state, api.dataKeys, kind, source);
-    const versioned = { ...spec };
-    for (const kind of SECRET_KINDS) {
-      const references = spec[`${kind}s`]?.map((one) => ({
-        ...(one.env === undefined && { target: one.source }),
-        ...one,
-        source: names.get(`${kind}/${one.source}`) ?? one.source,
-      }));
-      if (references) versioned[`${kind}s`] = references;
-    }
-    const stored = (name: string): string => names.get(`secret/${name}`) ?? name;
-    if (spec.shares)
-      versioned.shares = spec.shares.map((one) => (one.password ? { ...one, password: stored(one.password) } : one));
-    return sealSpec(api, versioned);
+    return sealSpec(api, withStoredNames(spec, names));
   };
   const [specs, pace] = [[] as TaskSpec[], pacer()];
   for (const document of request.tasks) {

@@ -1,5 +1,5 @@
 import { dataSetOf, type DataSetId } from '#model/backups.ts';
-import { ownDataVolumes } from '#model/task-mounts.ts';
+import { isReproducible, ownDataVolumes } from '#model/task-mounts.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { keepsLayer, type TaskSpec } from '#model/task-spec.ts';
 import type { CopyPart } from '../model.ts';
@@ -19,6 +19,7 @@ export function mapParts(
   snapshots: readonly { readonly set: DataSetId; readonly parts: readonly string[] }[],
 ): Mapping {
   const mapping: Mapping = { parts: [], missing: [], notes: [] };
+  const seeded: CopyPart[] = [];
   for (const spec of specs) {
     const own = snapshots.findIndex(({ set }) => set === dataSetOf(spec.name, 0));
     const label = spec.service ?? spec.name;
@@ -40,6 +41,13 @@ export function mapParts(
       else if (volume !== MEMBER_VOLUMES && !spec.volumes.some(({ name, seed }) => name === volume && seed))
         mapping.notes.push(`the volume ${volume} is in no backup, and starts empty`);
     }
+    // A snapshot of project files is among them only if the cluster lacks those files.
+    for (const [name, { seed = '' }] of new Map(spec.volumes.filter(isReproducible).map((one) => [one.name, one]))) {
+      const snapshot = snapshots.findIndex(({ set }) => set === dataSetOf(seed, 0));
+      const [from] = snapshots[snapshot]?.parts ?? [];
+      if (from !== undefined)
+        seeded.push({ snapshot, from, task: nameInCopy(names, spec.name), to: `volume/${volumeInCopy(names, name)}` });
+    }
     if (
       spec.backup !== undefined &&
       own < 0 &&
@@ -49,5 +57,5 @@ export function mapParts(
     if (keepsLayer(spec)) mapping.notes.push(`${label} starts without its changes to its own file system`);
     if (spec.replicas > 1) mapping.notes.push(`${label} has one replica instead of ${spec.replicas}`);
   }
-  return mapping;
+  return { ...mapping, parts: [...mapping.parts, ...seeded] };
 }

@@ -27,6 +27,7 @@ import { COPY_LIMITS, type Purpose, type StackCopy } from '../model.ts';
 import type { CopyRequest } from '../schemas.ts';
 import { type ChosenData, chooseData, ofFormerTasks } from './choose-data.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
+import { offsiteSpecs } from './offsite-specs.ts';
 import { type Definition, specsAt } from './specs-at.ts';
 
 // Plans a copy, and records it.
@@ -207,8 +208,11 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   expectRealStack(api, stack);
   const names = { stack, copy: `${stack.slice(0, 40)}-copy-${Buffer.from(api.random.bytes(2)).toString('hex')}` };
   const chosen = await chooseData(ctx, stack, order, signal);
-  const definition = order.specs ? { specs: order.specs, notes: [] } : await specsAt(api, stack, chosen.atMs);
+  const definition = order.specs
+    ? { specs: order.specs, notes: [] }
+    : await (chosen.saved ? offsiteSpecs(api, names, chosen.saved) : specsAt(api, stack, chosen.atMs));
   const { specs } = definition;
+  api.permit?.(specs);
   const wanted = isolateOn(api, names, specs, api.self).specs.map(({ copyOf }) => copyOf?.task);
   if (wanted.length === 0) throw new TaskOrgError('refused', `no service of stack ${stack} can run in isolation`);
   const included = specs.filter(({ name }) => wanted.includes(name));

@@ -10,6 +10,7 @@ import { findSlot, viewBackups } from '#services/api/views-data.ts';
 import type { SnapshotSource } from '#storage/paths/snapshot-paths.ts';
 import { dataOwnersOf, stackTasks } from '#features/applications/compose/model.ts';
 import { chooseBackups, instantAt } from '#features/data/backup/client.ts';
+import type { StoredStack } from '#features/data/offsite/service.ts';
 import type { CopySnapshot, DataChoice } from '../model.ts';
 import type { CopyContext } from './context.ts';
 
@@ -24,6 +25,8 @@ export interface ChosenData {
   readonly items: readonly Chosen[];
   /** The moment whose files and images the copy gets. Undefined: the present ones. */
   readonly atMs: number | undefined;
+  /** The stack as the off-site snapshot of the items has it. Absent if it was down then. */
+  readonly saved?: StoredStack;
   readonly notes: readonly string[];
 }
 
@@ -76,37 +79,67 @@ function fromCluster(ctx: CopyContext, stack: string, { atMs, backups: ids = [] 
   };
 }
 
+/** The data sets of a stack in a snapshot, and its project files that the cluster lacks. */
+const savedSets = (state: ClusterState, { tasks }: StoredStack): DataSetId[] =>
+  tasks.flatMap(({ name, seeds = [] }) => [
+    firstSet(name),
+    ...seeds.map((seed) => firstSet(seed.name)).filter((set) => !state.dataSets.has(set)),
+  ]);
+
+/** The target's last snapshot up to `atMs` in which the stack ran, and the last that has any of its present data sets. */
+async function atTarget(
+  { offsite, api }: CopyContext,
+  target: string,
+  stack: string,
+  atMs: number,
+  signal: AbortSignal,
+) {
+  const state = api.driver.peer.state();
+  async function itemsOf(sets: readonly DataSetId[]): Promise<Chosen[]> {
+    const items: Chosen[] = [];
+    for (const set of new Set(sets))
+      for (const { at, root, dataKeys } of await offsite.snapshots(target, set, signal))
+        items.push({
+          snapshot: { set, root, at, sizeBytes: 0, holders: [], target },
+          source: { root, dataKeys, fetch: (ids, until) => offsite.chunks(target, ids, until) },
+        });
+    return items.filter(({ snapshot }) => snapshot.at <= atMs);
+  }
+  const asOf = (at: number, items: readonly Chosen[]) => ({
+    items: items.filter(({ snapshot }) => snapshot.at === at),
+    atMs: at,
+    notes: [],
+  });
+  const [saved, kept] = [await offsite.stack(target, stack, atMs, signal), await itemsOf(setsOf(state, stack))];
+  return [
+    ...(saved ? [{ ...asOf(saved.at, await itemsOf(savedSets(state, saved))), saved }] : []),
+    ...(kept.length > 0 ? [asOf(Math.max(...kept.map(({ snapshot }) => snapshot.at)), kept)] : []),
+  ];
+}
+
 async function fromOffsite(
   ctx: CopyContext,
   stack: string,
   choice: DataChoice,
   signal: AbortSignal,
 ): Promise<ChosenData> {
-  const { offsite, api } = ctx;
-  const { atMs = Number.POSITIVE_INFINITY } = choice;
+  const { offsite } = ctx;
+  const { atMs = Number.MAX_SAFE_INTEGER } = choice;
   const targets = typeof choice.offsite === 'string' ? [choice.offsite] : offsite.targets();
   if (choice.backups !== undefined)
     throw new TaskOrgError('invalid_input', 'backups: give a time for an off-site snapshot');
   if (targets.length === 0)
     throw new TaskOrgError('not_found', 'the cluster has no off-site target', { hint: 'task-org offsite add --help' });
-  const found: Chosen[] = [];
-  for (const target of targets)
-    for (const set of setsOf(api.driver.peer.state(), stack))
-      for (const { at, root, dataKeys } of await offsite.snapshots(target, set, signal))
-        if (at <= atMs)
-          found.push({
-            snapshot: { set, root, at, sizeBytes: 0, holders: [], target },
-            source: { root, dataKeys, fetch: (ids, until) => offsite.chunks(target, ids, until) },
-          });
-  const [newest] = found.map(({ snapshot }) => snapshot).sort((a, b) => b.at - a.at);
+  const found: (ChosenData & { readonly atMs: number })[] = [];
+  for (const target of targets) found.push(...(await atTarget(ctx, target, stack, atMs, signal)));
+  const [newest] = found.sort((a, b) => b.atMs - a.atMs);
   if (newest === undefined) {
     const when = choice.atMs === undefined ? '' : ` from ${formatTime(choice.atMs)} or earlier`;
     throw new TaskOrgError('not_found', `there is no off-site snapshot of stack ${stack}${when}`, {
       hint: `task-org restore --stack ${stack} --offsite lists them`,
     });
   }
-  const items = found.filter(({ snapshot }) => snapshot.at === newest.at && snapshot.target === newest.target);
-  return { items, atMs: newest.at, notes: [] };
+  return newest;
 }
 
 /** Throws not_found if there is no such backup. */
@@ -114,8 +147,13 @@ export const chooseData = async (ctx: CopyContext, stack: string, choice: DataCh
   choice.offsite === undefined ? fromCluster(ctx, stack, choice) : await fromOffsite(ctx, stack, choice, signal);
 
 /** The backups of that time of the tasks that the stack had then, and has no longer. */
-export function ofFormerTasks(ctx: CopyContext, { items, atMs }: ChosenData, specs: readonly TaskSpec[]): Chosen[] {
-  if (atMs === undefined || items.some(({ snapshot }) => snapshot.target !== undefined)) return [];
+export function ofFormerTasks(
+  ctx: CopyContext,
+  { items, atMs, saved }: ChosenData,
+  specs: readonly TaskSpec[],
+): Chosen[] {
+  if (atMs === undefined || saved !== undefined || items.some(({ snapshot }) => snapshot.target !== undefined))
+    return [];
   return specs.flatMap(({ name }) => {
     const set = firstSet(name);
     const { backups = [] } = ctx.api.driver.peer.state().dataSets.get(set) ?? {};

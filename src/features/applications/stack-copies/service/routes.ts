@@ -71,10 +71,10 @@ function copyRoutes(app: Routes, ctx: CopyContext): void {
       params,
       body: CopyRequest,
     }),
-    async ({ params: { name: stack }, body }, reply) => {
+    async ({ params: { name: stack }, body, permit }, reply) => {
       const order = { lifetimeMs: COPY_DEFAULTS.lifetimeMs, ...body, stack, purpose: 'look' } as const;
       const signal = whileWaited(reply);
-      const { copy } = await (await import('./begin.ts')).begin(ctx, order, signal);
+      const { copy } = await (await import('./begin.ts')).begin({ ...ctx, api: { ...api, permit } }, order, signal);
       // A client that has gone does not know the copy's name.
       if (signal.aborted)
         await proposeCommand(api, stack, endCopy, { name: copy.name, reason: 'its start was interrupted' });
@@ -102,7 +102,7 @@ function copyRoutes(app: Routes, ctx: CopyContext): void {
 }
 
 function expectKnown(state: ClusterState, stack: string): void {
-  const hasChecks = [checkSchedules, stackChecks].some((table) => table.get(state, stack) !== undefined);
+  const hasChecks = [checkSchedules, pendingChecks, stackChecks].some((table) => table.get(state, stack) !== undefined);
   if (!hasChecks && stackTasks(state, stack).length + revisionsOf(state, stack).length === 0)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls lists them' });
 }
@@ -125,11 +125,16 @@ function viewChecks(api: ApiContext, stack: string): ChecksView {
 function checkRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
   const { waitTimeoutMs } = COPY_DEFAULTS;
-  async function change(stack: string, node: string | undefined, create: () => Command): Promise<ChecksView> {
+  async function change(
+    stack: string,
+    { node, offsite }: Pick<CheckBody, 'node' | 'offsite'>,
+    create: () => Command,
+  ): Promise<ChecksView> {
     await api.driver.readCurrent();
     expectRealStack(api, stack);
     if (node !== undefined) findNode(peer, node);
-    expectKnown(peer.state(), stack);
+    // An off-site snapshot may have a stack that the cluster lacks.
+    if (offsite === undefined) expectKnown(peer.state(), stack);
     await commitAndApply(api, `stack ${stack}`, create());
     return viewChecks(api, stack);
   }
@@ -146,12 +151,12 @@ function checkRoutes(app: Routes, api: ApiContext): void {
     '/stacks/:name/checks',
     route('operator', 'Begin to check that a stack starts from its backups', ChecksView, { params, body: CheckBody }),
     ({ params: { name: stack }, body }) =>
-      change(stack, body.node, () => requestCheck.create(metaOf(api), { stack, request: { waitTimeoutMs, ...body } })),
+      change(stack, body, () => requestCheck.create(metaOf(api), { stack, request: { waitTimeoutMs, ...body } })),
   );
   app.delete(
     '/stacks/:name/checks',
     route('operator', 'Cancel the check that is under way', ChecksView, { params }),
-    ({ params: { name: stack } }) => change(stack, undefined, () => cancelCheck.create(metaOf(api), { stack })),
+    ({ params: { name: stack } }) => change(stack, {}, () => cancelCheck.create(metaOf(api), { stack })),
   );
   app.put(
     '/stacks/:name/checks/schedule',
@@ -159,14 +164,14 @@ function checkRoutes(app: Routes, api: ApiContext): void {
     ({ params: { name: stack }, body }) => {
       const times = { waitTimeoutMs, timezone: 'UTC', ...body };
       const schedule = { ...times, nextAt: firstFiring(times, api.clock.wall()) };
-      return change(stack, body.node, () => scheduleChecks.create(metaOf(api), { stack, schedule }));
+      return change(stack, body, () => scheduleChecks.create(metaOf(api), { stack, schedule }));
     },
   );
   app.delete(
     '/stacks/:name/checks/schedule',
     route('operator', "Remove the schedule of a stack's checks", ChecksView, { params }),
     ({ params: { name: stack } }) =>
-      change(stack, undefined, () => scheduleChecks.create(metaOf(api), { stack, schedule: null })),
+      change(stack, {}, () => scheduleChecks.create(metaOf(api), { stack, schedule: null })),
   );
   app.get(
     '/stacks/:name/checks/logs',

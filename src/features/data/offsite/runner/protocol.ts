@@ -1,8 +1,9 @@
 import { type Static, Type } from 'typebox';
 import type { ChunkId } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
-import { Bytes, ChunkIdSchema, Closed, DataSetIdSchema, Whole } from '#model/record-schemas.ts';
+import { Bytes, ChunkIdSchema, Closed, DataSetIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import type { StoreConnection } from '#model/store-location.ts';
+import { ExportedTask } from '#features/data/export/schemas.ts';
 import type { Outcome } from '../core/commands.ts';
 import { type Failure, OFFSITE_LIMITS, type RunRequest, type Snapshot, type TargetSettings } from '../model.ts';
 import type { Progress } from '../schemas.ts';
@@ -43,12 +44,24 @@ export interface ReadJob extends CommonJob {
 }
 
 export const CHUNKS_PER_QUESTION = 8;
-/** Asks for the snapshots of a data set, or for chunks. */
-export const Question = Type.Union([DataSetIdSchema, Type.Array(ChunkIdSchema, { maxItems: CHUNKS_PER_QUESTION })]);
+/** Asks for the snapshots of a data set, for chunks, or for a stack as of a time. */
+export const Question = Type.Union([
+  DataSetIdSchema,
+  Type.Array(ChunkIdSchema, { maxItems: CHUNKS_PER_QUESTION }),
+  Closed({ stack: Str(63), atMs: Whole() }),
+]);
 export type Question = Static<typeof Question>;
 /** Only another cluster's snapshot has `dataKeys`. */
 export const StoredSnapshot = Closed({ at: Whole(), root: ChunkIdSchema, dataKeys: Type.Optional(Type.Array(Bytes)) });
 export type StoredSnapshot = Static<typeof StoredSnapshot>;
+
+/** A stack's tasks in one snapshot, with the records of the secrets and configs that they use. */
+export const StoredStack = Closed({
+  ...Type.Omit(StoredSnapshot, ['root']).properties,
+  tasks: Type.Array(ExportedTask),
+  records: Type.Array(Closed({ key: Str(1024), value: Type.String() })),
+});
+export type StoredStack = Static<typeof StoredStack>;
 
 export type Job = RunJob | TestJob | ReadJob;
 export type Tested = { readonly kind: 'tested'; readonly isNew: boolean; readonly snapshots: number };

@@ -1,7 +1,14 @@
 import { dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { DamagedData, parseRecoveryKey, type Repository } from '#features/data/export/client.ts';
-import type { Question, ReadJob, StoredSnapshot } from './protocol.ts';
+import { referencesOf } from '#model/task-secrets.ts';
+import { DamagedData, parseRecoveryKey, type Manifest, type Repository } from '#features/data/export/client.ts';
+import type { Question, ReadJob, StoredSnapshot, StoredStack } from './protocol.ts';
+
+function stackIn({ tasks: all, records = [] }: Manifest, stack: string): Pick<StoredStack, 'tasks' | 'records'> {
+  const tasks = all.filter(({ document }) => document.stack === stack);
+  const keys = tasks.flatMap(({ document }) => referencesOf(document)).map(({ kind, source }) => `${kind}/${source}`);
+  return { tasks, records: records.filter(({ key }) => keys.includes(key)) };
+}
 
 /** Reads a target's manifests once, and returns what answers questions about those snapshots. */
 export async function openForReading(
@@ -11,17 +18,25 @@ export async function openForReading(
   const key = parseRecoveryKey(job.recoveryKey);
   const { sound } = await repository.snapshots();
   const bySet = new Map<string, StoredSnapshot[]>();
+  const listed: { snapshot: (typeof sound)[0]; about: Omit<StoredSnapshot, 'root'>; stacks: Set<unknown> }[] = [];
   for (const snapshot of sound) {
     const { tasks, clusterId, dataKeys } = snapshot.open(key);
     const about = { at: snapshot.about.at, ...(clusterId !== job.clusterId && { dataKeys: [...dataKeys] }) };
-    for (const { name, data } of tasks)
-      for (const { slot, root } of data)
-        bySet.set(dataSetOf(name, slot), [...(bySet.get(dataSetOf(name, slot)) ?? []), { ...about, root }]);
+    const roots = tasks.flatMap(({ name, data, seeds = [] }) => [
+      ...data.map(({ slot, root }) => [dataSetOf(name, slot), root] as const),
+      ...seeds.map((seed) => [dataSetOf(seed.name, 0), seed.root] as const),
+    ]);
+    for (const [set, root] of new Map(roots)) bySet.set(set, [...(bySet.get(set) ?? []), { ...about, root }]);
+    listed.push({ snapshot, about, stacks: new Set(tasks.map(({ document }) => document.stack)) });
   }
   // Any snapshot's reader finds the chunks of all.
   const reader = sound[0] && (await repository.reader(sound[0], key));
   return async (question) => {
-    if (!Array.isArray(question)) return bySet.get(question) ?? [];
+    if (typeof question === 'string') return bySet.get(question) ?? [];
+    if (!Array.isArray(question)) {
+      const found = listed.find(({ about, stacks }) => about.at <= question.atMs && stacks.has(question.stack));
+      return found ? { ...found.about, ...stackIn(found.snapshot.open(key), question.stack) } : null;
+    }
     if (reader === undefined) throw new TaskOrgError('not_found', `${repository.label} holds no snapshot`);
     const chunks: Uint8Array[] = [];
     // Each is copied, because it may be a view of a much larger download.

@@ -5,17 +5,17 @@ import { encodeCbor, readMessage } from '#model/cbor.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
-import { Bytes, type Checked, Closed, checker } from '#model/record-schemas.ts';
+import { Bytes, type Checked, Closed, checker, Null } from '#model/record-schemas.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { StreamServer } from '#ports/transport.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { candidates, withReason } from '../core/machines.ts';
 import { type Failure, OFFSITE_LIMITS, type Target, TargetName, targets } from '../model.ts';
-import { CHUNKS_PER_QUESTION, failureOf, Question, StoredSnapshot } from '../runner/protocol.ts';
+import { CHUNKS_PER_QUESTION, failureOf, Question, StoredSnapshot, StoredStack } from '../runner/protocol.ts';
 import { openAccess, readConnection } from './access.ts';
 import { inRunner } from './runner-process.ts';
 
-// Reads snapshots of a target for the file browser. A runner on a machine that can reach the target answers, and ends when idle.
+// Reads snapshots of a target for the file browser and for copies of stacks. A runner on a machine that can reach the target answers, and ends when idle.
 
 const METHOD_READ = 'offsite.read';
 const IDLE_MS = 120_000;
@@ -23,6 +23,7 @@ const MAX_ANSWER_BYTES = CHUNKS_PER_QUESTION * LIMITS.rpcFrameBytes;
 
 const checkRequest = checker(Closed({ name: TargetName, question: Question }));
 const checkSnapshots = checker(Type.Array(StoredSnapshot));
+const checkStack = checker(Null(StoredStack));
 const checkChunks = checker(Type.Array(Bytes));
 
 export type OffsiteReader = ReturnType<typeof createReader>;
@@ -114,6 +115,9 @@ export function createReader({ driver, dataKeys, clusterId, allowList, transport
     targets: (): string[] => [...targets.all(peer.state()).keys()].sort(),
     /** Newest first. */
     snapshots: (name: string, set: DataSetId, signal: AbortSignal) => ask(name, set, checkSnapshots, signal),
+    /** From the newest snapshot up to `atMs` that has tasks of the stack. Null if there is none. */
+    stack: (name: string, stack: string, atMs: number, signal: AbortSignal) =>
+      ask(name, { stack, atMs }, checkStack, signal),
     /** The stored forms of up to CHUNKS_PER_QUESTION chunks, in their order. Empty ones mean damage at the target. */
     chunks: (name: string, ids: readonly ChunkId[], signal: AbortSignal) => ask(name, [...ids], checkChunks, signal),
     onStream: ((...args) => (args[1] === METHOD_READ ? serve(...args) : undefined)) satisfies StreamServer,

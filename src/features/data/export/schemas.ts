@@ -1,0 +1,1 @@
+export { TaskSchema as ExportedTask } from './manifest.ts';
