@@ -131,7 +131,9 @@ function describeCheck({ stack, passedAt, last }: StackCheckView, now: number): 
 export function copyLines({ checks = [], copies = [] }: Status, now: number): string[] {
   const rank = ({ last, passedAt = 0 }: StackCheckView): number => (last && last.outcome !== 'passed' ? -1 : passedAt);
   const checked = checks.toSorted((a, b) => rank(a) - rank(b)).map((check) => describeCheck(check, now));
-  const running = copies.map(({ name, stack, node, expiresAt }) => {
+  const running = copies.map(({ name, stack, purpose, node, expiresAt }) => {
+    if (purpose !== 'look')
+      return `${name} of ${stack}, on ${node}, for ${purpose === 'check' ? 'a check' : "an update's trial"}`;
     const minutes = Math.max(1, Math.ceil((expiresAt - now) / 60_000));
     return `${name} of ${stack}, on ${node}, ends within ${formatDuration(minutes * 60_000)}`;
   });

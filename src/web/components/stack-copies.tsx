@@ -128,7 +128,7 @@ function Checks({ stack, items, passed, pending, schedule }: ChecksView) {
           }}
         />
       )}
-      {failed && <FailureLog key={failed.id} stack={stack} />}
+      {failed && <FailureLog purpose="check" key={failed.id} stack={stack} />}
     </>
   );
 }

@@ -128,7 +128,7 @@ export function StackUpdates({ stack }: { stack: string }) {
         />
       )}
       <Notes notes={tried?.notes ?? []} of="the last trial's copy" />
-      {tried?.outcome === 'failed' && <FailureLog key={tried.at} stack={stack} />}
+      {tried?.outcome === 'failed' && <FailureLog purpose="update" key={tried.at} stack={stack} />}
     </Card>
   );
 }

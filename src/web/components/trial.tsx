@@ -26,21 +26,28 @@ export function TrialOutcome({ trial: { outcome, reason, startMs } }: { trial: T
 export const Notes = ({ notes, of }: { notes: readonly string[]; of: string }) =>
   notes.length > 0 ? <Notice tone="plain">{[`Notes on ${of}:`, ...notes].join('\n')}</Notice> : null;
 
-/** A stack keeps only the output of its last failure, so the summary says which that was. */
-function KeptOutput({ stack }: { stack: string }) {
-  const query = useQuery<FailureLogView>(v1`/stacks/${stack}/checks/logs`, { everyMs: Number.POSITIVE_INFINITY });
+type Failure = { stack: string; purpose: FailureLogView['purpose'] };
+
+/** A stack keeps only the output of its last failure of each kind, so the summary says which that was. */
+function KeptOutput({ stack, purpose }: Failure) {
+  const query = useQuery<{ items: FailureLogView[] }>(v1`/stacks/${stack}/checks/logs`, {
+    everyMs: Number.POSITIVE_INFINITY,
+  });
   return (
     <Loaded query={query}>
-      {({ at, purpose, text }) => (
-        <details>
-          <summary>
-            Output of the copy that failed in {purpose === 'update' ? 'a trial' : 'a check'} at {dateTime(at)}
-          </summary>
-          <pre>{text || 'Its services printed nothing.'}</pre>
-        </details>
-      )}
+      {({ items }) => {
+        const log = items.find((one) => one.purpose === purpose);
+        return log === undefined ? null : (
+          <details>
+            <summary>
+              Output of the copy that failed in {purpose === 'update' ? 'a trial' : 'a check'} at {dateTime(log.at)}
+            </summary>
+            <pre>{log.text || 'Its services printed nothing.'}</pre>
+          </details>
+        );
+      }}
     </Loaded>
   );
 }
 
-export const FailureLog = ({ stack }: { stack: string }) => (can('operator') ? <KeptOutput stack={stack} /> : null);
+export const FailureLog = (failure: Failure) => (can('operator') ? <KeptOutput {...failure} /> : null);

@@ -3,12 +3,12 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { formatTime } from '#model/dates.ts';
 import { formatEndpoint } from '#model/endpoint.ts';
-import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
 import { schemeAt } from '#model/web-ports.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
-import { age, type Column, type Listing, note, print, printList } from '#terminal/output.ts';
+import { age, type Column, type Listing, note, print, printError, printList } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
@@ -64,24 +64,26 @@ const COLUMNS: readonly Column<CopyView>[] = [
 /** Polls until `isDone`, and shows each new progress text once. An interrupt calls `undo`, and ends the program. */
 async function follow<T>(
   read: () => Promise<T>,
-  { isDone, progressOf, undo }: { isDone(view: T): boolean; progressOf(view: T): string; undo(): Promise<unknown> },
+  { isDone, progressOf, undo }: { isDone(view: T): boolean; progressOf(view: T): string; undo?(): Promise<unknown> },
 ): Promise<T> {
   const interrupted = (signal: keyof typeof INTERRUPTS): void => {
     note('removing the copy');
-    void undo()
+    void undo?.()
       .catch(() => note('the peer does not answer; the copy will end by itself'))
       .finally(() => process.exit(INTERRUPTS[signal]));
   };
-  for (const signal of Object.keys(INTERRUPTS)) process.once(signal, interrupted);
+  const shown = new Set<string>();
+  for (const signal of undo ? Object.keys(INTERRUPTS) : []) process.once(signal, interrupted);
   try {
-    for (let shown = '', heardAt = Date.now(); ; await delay(POLL_MS)) {
+    for (let heardAt = Date.now(); ; await delay(POLL_MS)) {
       const view = await read().catch((cause: unknown) => {
         if (!hasCode(cause, 'unreachable', 'timeout', 'no_master') || Date.now() - heardAt > SILENCE_MS) throw cause;
       });
       if (view === undefined) continue;
       if (isDone(view)) return view;
-      if (progressOf(view) !== shown) note(escapeLine(progressOf(view)));
-      [shown, heardAt] = [progressOf(view), Date.now()];
+      if (!shown.has(progressOf(view))) note(escapeLine(progressOf(view)));
+      shown.add(progressOf(view));
+      heardAt = Date.now();
     }
   } finally {
     for (const signal of Object.keys(INTERRUPTS)) process.off(signal, interrupted);
@@ -136,6 +138,27 @@ async function check(client: ApiClient, stack: string, options: Options): Promis
   if (times === 'off') return printChecks(await client.json<ChecksView>('DELETE', `${path}/schedule`), options);
   if (times !== undefined)
     return printChecks(await client.json<ChecksView>('PUT', `${path}/schedule`, { ...body, ...times }), options);
+  // A script must not take an error for a failure of the backups.
+  await checkNow(client, stack, body, options).catch((error: unknown) => {
+    printError(error);
+    process.exitCode = EXIT_CODES['not-tried'];
+  });
+}
+
+async function checkNow(client: ApiClient, stack: string, body: object, options: Options): Promise<void> {
+  const path = stackPath(stack, 'checks');
+  if (!options.detach)
+    await follow(
+      () =>
+        client
+          .get<ChecksView>(path)
+          .catch(ignoreNotFound)
+          .then((view) => view?.pending !== undefined),
+      {
+        isDone: (isBusy) => !isBusy,
+        progressOf: () => 'waiting for the check that is under way',
+      },
+    );
   const begun = await client.json<ChecksView>('POST', path, body);
   if (options.detach) return printChecks(begun, options);
   const id = begun.pending?.id ?? begun.items[0]?.id;
@@ -162,12 +185,12 @@ function printChecks(view: ChecksView, { format, status }: Options): void {
 }
 
 async function printLogs(client: ApiClient, stack: string, { format }: Options): Promise<void> {
-  const log = await client.get<FailureLogView>(stackPath(stack, 'checks/logs'));
-  if (format === 'json') return print(JSON.stringify(log));
-  note(
-    `The output of the ${log.purpose === 'update' ? "update's trial" : 'check'} that failed at ${formatTime(log.at)}:`,
-  );
-  print(log.text.trimEnd());
+  const { items } = await client.get<Listing<FailureLogView>>(stackPath(stack, 'checks/logs'));
+  if (items.length === 0) throw new TaskOrgError('not_found', `no check or trial of stack ${stack} has failed`);
+  for (const log of items) {
+    const what = log.purpose === 'update' ? "update's trial" : 'check';
+    print(format === 'json' ? JSON.stringify(log) : `The ${what} that failed at ${formatTime(log.at)}:\n${log.text}`);
+  }
 }
 
 /** `name` is a copy, or a stack whose copies are all ended. */
@@ -256,7 +279,9 @@ export function tryCommand(program: Command): void {
     )
     .option('--timezone <zone>', 'of the schedule (default: UTC)')
     .addOption(option('--status', 'show the last checks and the schedule', ...starting, 'logs', 'rm'))
-    .addOption(option('--logs', 'show the output of the last check or trial that failed', ...starting, 'rm'))
+    .addOption(
+      option('--logs', 'show the output of the last check that failed, and of the last trial', ...starting, 'rm'),
+    )
     .addOption(option('--rm', 'end the copy of this name, or all copies of this stack', ...starting))
     .addOption(formatOption('table, or json'))
     .addHelpText(

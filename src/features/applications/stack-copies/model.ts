@@ -134,8 +134,12 @@ export const FailureLog = Closed({
   purpose: Purpose,
   text: Str(COPY_LIMITS.logLength),
 });
-/** The last output of the services of the last check or trial that failed. */
-export const failureLogs = defineRecord({ prefix: 'stack-copy-log', schema: FailureLog, since });
+/** The output of the last check that failed, and of the last trial, oldest first. */
+export const failureLogs = defineRecord({
+  prefix: 'stack-copy-log',
+  schema: Type.Array(FailureLog, { maxItems: 2 }),
+  since,
+});
 
 /** The last check of the stack's newest backups, whatever its outcome. `status` and alerts report this one. */
 export const lastCheck = (state: ClusterState, stack: string): CheckResult | undefined =>

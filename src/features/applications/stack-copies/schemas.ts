@@ -70,5 +70,5 @@ export const ChecksView = Type.Object({
 });
 export type ChecksView = Static<typeof ChecksView>;
 
-/** `GET /stacks/:name/checks/logs`. */
+/** An item of `GET /stacks/:name/checks/logs`, oldest first. */
 export type FailureLogView = Static<typeof FailureLog>;

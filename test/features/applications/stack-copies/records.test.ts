@@ -11,6 +11,7 @@ import { findingsOf, isFinal } from '#features/applications/stack-copies/core/ju
 import {
   COPY_LIMITS,
   checkSchedules,
+  failureLogs,
   lastCheck,
   pendingChecks,
   stackChecks,
@@ -221,6 +222,16 @@ describe('checks', () => {
     expect(lastCheck(c.state, 'shop')?.outcome).toBe('failed');
     expect(stackChecks.get(c.state, 'shop')?.passed).toBeUndefined();
     expect(stackChecks.get(c.state, 'shop')?.results).toHaveLength(COPY_LIMITS.results + 1);
+  });
+
+  it("keep the output of their last failure beside that of an update's trial", () => {
+    const c = cluster();
+    for (const [at, purpose] of ['check', 'check', 'update', 'update'].entries())
+      c.send('stack-copy.keep-log', { stack: 'shop', log: { at, purpose, text: '' } });
+    expect(failureLogs.get(c.state, 'shop')).toMatchObject([
+      { at: 1, purpose: 'check' },
+      { at: 3, purpose: 'update' },
+    ]);
   });
 
   it('follow their schedule while the stack is up, and end with its data', () => {

@@ -91,7 +91,8 @@ export const keepFailureLog = defineCommand({
   schema: Closed({ stack: StackName, log: FailureLog }),
   apply: (change, { stack, log }) => {
     if (isFull(failureLogs, change, stack)) return TOO_MANY;
-    failureLogs.put(change, stack, log);
+    const others = failureLogs.get(change.state, stack)?.filter(({ purpose }) => purpose !== log.purpose) ?? [];
+    failureLogs.put(change, stack, [...others.slice(-1), log]);
     return OK;
   },
 });

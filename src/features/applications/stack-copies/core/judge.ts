@@ -67,7 +67,8 @@ function examine(observer: Observer, task: TaskRecord, slot: SlotRecord): Findin
   }
   if (state.kind === 'failed') return found(hasRun ? 'failed' : 'blocked', text);
   if (cause?.kind === 'filling' || cause?.kind === 'image-transfer') return found('preparing', error || text);
-  if (fact?.state === 'running') return found(fact.health === 'unhealthy' ? 'unhealthy' : 'checking', text);
+  const restarted = restarts === 0 ? '' : `was restarted ${restarts === 1 ? 'once' : `${restarts} times`}, and `;
+  if (fact?.state === 'running') return found(fact.health === 'unhealthy' ? 'unhealthy' : 'checking', restarted + text);
   if (fact?.state === 'failed' && hasLasted('refused', CRASH_GRACE_MS))
     return found(cause ? 'unprepared' : 'blocked', error || text);
   const isCrashing = fact?.state === 'backoff' && hasLasted('crashing', CRASH_GRACE_MS) && restarts >= CRASHES;
@@ -99,7 +100,7 @@ export const describeFinding = ({ task, text }: Finding): string => `${serviceOf
 export function describeProgress(findings: readonly Finding[]): string {
   const [first] = findings;
   if (first === undefined) return '';
-  if (PHASES.indexOf(first.phase) < PHASES.indexOf('checking')) return describeFinding(first);
+  if (PHASES.indexOf(first.phase) < PHASES.indexOf('unhealthy')) return describeFinding(first);
   const names = findings.flatMap(({ task }) => task.spec.service ?? []).sort();
   return names.length === 0 ? 'starting' : `starting ${shortList(names, NAMES_SHOWN)}`;
 }

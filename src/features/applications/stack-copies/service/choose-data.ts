@@ -4,11 +4,13 @@ import type { ClusterState } from '#core/state/types.ts';
 import { backupOf, type ChunkId, completedAt, type DataSetId, dataSetOf, snapshotAt } from '#model/backups.ts';
 import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { isActive } from '#model/records.ts';
+import { isActive, type TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { findSlot, viewBackups } from '#services/api/views-data.ts';
 import type { SnapshotSource } from '#storage/paths/snapshot-paths.ts';
 import { dataOwnersOf, stackTasks } from '#features/applications/compose/model.ts';
+import { historyOf } from '#features/applications/rolling-updates/core.ts';
+import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { chooseBackups, instantAt } from '#features/data/backup/client.ts';
 import type { StoredStack } from '#features/data/offsite/service.ts';
 import type { CopySnapshot, DataChoice } from '../model.ts';
@@ -30,6 +32,8 @@ export interface ChosenData {
   readonly notes: readonly string[];
 }
 
+const DIFFERENT_MOMENTS = 'its backups are from different moments, so a database may name files that are missing';
+
 /** A copy runs one replica of each service, so it takes the data of the first. */
 const firstSet = (task: string): DataSetId => dataSetOf(task, 0);
 
@@ -45,6 +49,17 @@ function inCluster({ api, blobs }: CopyContext, set: DataSetId, root: string): C
   if (backup === undefined) return [];
   const snapshot = { set, root: backup.root, at: completedAt(backup), sizeBytes: backup.sizeBytes };
   return [{ snapshot: { ...snapshot, holders: [...backup.holders] }, source: blobs.paths.of(backup) }];
+}
+
+/** The last common instant, unless the stack has been deployed or restored since, or somebody has taken a backup. */
+function presentInstant(state: ClusterState, tasks: readonly TaskRecord[], history: StackHistory) {
+  const instant = instantAt(history, Number.MAX_SAFE_INTEGER);
+  if (instant === undefined || tasks.some((task) => (historyOf(state, task).at(-1)?.at ?? 0) > instant.at))
+    return undefined;
+  const isSuperseded = history.items.some(({ kept }, i) =>
+    kept.some(({ id, at, pinned, restored }) => id !== instant.backups[i] && (restored || (pinned && at > instant.at))),
+  );
+  return isSuperseded ? undefined : instant;
 }
 
 function fromCluster(ctx: CopyContext, stack: string, { atMs, backups: ids = [] }: DataChoice): ChosenData {
@@ -67,15 +82,20 @@ function fromCluster(ctx: CopyContext, stack: string, { atMs, backups: ids = [] 
     ({ at, roots, isManual }) => ({ at, backups: [...roots], isManual: isManual === true }),
   );
   const running = tasks.filter(isActive).map(({ spec }) => spec.name);
-  const instant = atMs === undefined ? undefined : instantAt({ items, instants, running, warnings: [] }, atMs);
-  const chosen = chooseBackups(items, ids, atMs, completedAt, instant?.backups);
   const isNewest = atMs === undefined && ids.length === 0;
+  const history = { items, instants, running, warnings: [] };
+  const instant = isNewest
+    ? presentInstant(state, tasks, history)
+    : atMs === undefined
+      ? undefined
+      : instantAt(history, atMs);
+  const chosen = chooseBackups(items, ids, atMs, completedAt, instant?.backups);
   const isOneInstant = instants.some(({ backups }) => backups.every((id, i) => id === chosen[i]?.id));
   const times = chosen.map(completedAt);
   return {
     items: chosen.flatMap(({ set, id }) => inCluster(ctx, set as DataSetId, id)),
     atMs: isNewest ? undefined : times.length > 0 ? Math.max(...times) : atMs,
-    notes: isNewest || isOneInstant || chosen.length < 2 ? [] : ['its backups are from different moments'],
+    notes: isOneInstant || chosen.length < 2 || running.length === 0 ? [] : [DIFFERENT_MOMENTS],
   };
 }
 

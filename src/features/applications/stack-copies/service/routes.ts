@@ -175,12 +175,10 @@ function checkRoutes(app: Routes, api: ApiContext): void {
   );
   app.get(
     '/stacks/:name/checks/logs',
-    route('viewer', "The last output of a stack's last check or trial that failed", FailureLog, { params }),
-    ({ params: { name } }) => {
-      const log = failureLogs.get(peer.state(), name);
-      if (log === undefined) throw new TaskOrgError('not_found', `no check or trial of stack ${name} has failed`);
-      return log;
-    },
+    route('viewer', "The output of a stack's last check that failed, and of its last trial", itemsOf(FailureLog), {
+      params,
+    }),
+    ({ params: { name } }) => ({ items: failureLogs.get(peer.state(), name) ?? [] }),
   );
 }
 

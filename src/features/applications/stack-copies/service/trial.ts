@@ -49,7 +49,7 @@ const notTried = ({ clock }: ApiContext, reason: string, isTransient: boolean): 
 /** Returns the time that the services took, the finding that has ended the wait, or undefined if the copy has ended. */
 async function watch(api: ApiContext, name: string, trial: Trial): Promise<number | Finding | undefined> {
   const { clock, driver } = api;
-  const timers = new Map<string, number>();
+  const [timers, told] = [new Map<string, number>(), new Set<string>()];
   const elapsed = (key: string): number => {
     if (!timers.has(key)) timers.set(key, clock.mono());
     return clock.mono() - (timers.get(key) as number);
@@ -72,7 +72,9 @@ async function watch(api: ApiContext, name: string, trial: Trial): Promise<numbe
     if (first.phase === 'preparing') timers.clear();
     if (spentMs >= trial.waitTimeoutMs)
       return { ...first, text: `${first.text} after ${Math.round(spentMs / 1000)} s` };
-    trial.onProgress?.(describeProgress(findings));
+    // The texts of a service that keeps crashing alternate.
+    if (!told.has(describeProgress(findings))) trial.onProgress?.(describeProgress(findings));
+    told.add(describeProgress(findings));
   }
 }
 
