@@ -6,6 +6,7 @@ import { acknowledged, inApp, listBackups, putBack } from './checks.ts';
 import { Finding } from './oracle.ts';
 import type { Command, Step } from './schedule.ts';
 import type { Site } from './site.ts';
+import { checkStack, lookAtCopy } from './stack-copies.ts';
 
 const SYNC_MS = 300_000;
 
@@ -103,6 +104,12 @@ export const PLAYS: Readonly<Record<Command, (turn: Turn) => Promise<unknown>>> 
   // `git sync` exits with 1 here. `settleGit` checks the outcome.
   'bad-push': (turn) => push(turn, true).catch(() => {}),
   offsite: ({ run }) => run('offsite', 'now'),
+  try: lookAtCopy,
+  check: checkStack,
+  'try-update': async ({ site, run, number }) => {
+    await site.pushVersion(number);
+    await run('compose', 'update', '--try', '--monitor', '3s');
+  },
 };
 
 /** What the owner types afterwards: the second half of a command that a fault may have interrupted. */
@@ -110,6 +117,7 @@ export function followUp({ kind, machine, project, fault }: Step): readonly stri
   if (kind === 'drain') return ['node', 'undrain', nodeName(machine)];
   if (fault === undefined) return undefined;
   if (kind === 'down-up' || kind === 'edit') return ['up', '-d'];
+  if (kind === 'check') return ['try', project, '--check'];
   if (kind === 'stop-start' || kind === 'restart') return ['compose', 'start'];
   return kind === 'copies' ? ['volume', 'convert', `${project}-app`, '--replication-copies', '2'] : undefined;
 }

@@ -5,6 +5,7 @@ import type { Write } from '#test/fixtures/home.ts';
 export type FindingKind =
   | 'lost'
   | 'overlap'
+  | 'leak'
   | 'failed'
   | 'false-calm'
   | 'false-claim'
