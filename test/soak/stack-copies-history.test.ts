@@ -160,6 +160,11 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
 
     it('works for a stack that is down, and leaves no secret behind', async () => {
       await compose('down');
+      // Two copies need the same removed secret, and the one that stored it first ends first.
+      const { name } = JSON.parse(await taskOrg('try', 'shop', '-d', '--format', 'json')) as CopyView;
+      await taskOrg('try', 'shop', '-d');
+      await taskOrg('try', '--rm', name);
+      await taskOrg('try', '--rm', 'shop');
       expect(await lookAt('--at', moments[0] ?? '')).toEqual(FIRST);
       expect(await lookAt()).toEqual(THIRD);
       expect(await taskOrg('try', 'shop', '--check')).toMatch(/^stack shop started from its backups of /);

@@ -12,8 +12,9 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { findNode, named } from '#services/api/views.ts';
 import { listen } from '#services/listeners.ts';
-import { deploymentCommands, draftTask } from '#features/applications/compose/core.ts';
-import { storeValues } from '#features/applications/compose/service.ts';
+import { type DeployBody, deploymentCommands, draftTask } from '#features/applications/compose/core.ts';
+import { stacks } from '#features/applications/compose/model.ts';
+import { storeValues, withStoredNames } from '#features/applications/compose/service.ts';
 import { slotHostname } from '#features/applications/container-tools/core.ts';
 import { hasSecret } from '#features/applications/secrets/model.ts';
 import { openEnv, sealEnv } from '#features/applications/secrets/service.ts';
@@ -165,23 +166,35 @@ function describeDifferences(api: ApiContext, specs: readonly TaskSpec[], { left
   });
 }
 
-/** Stores the secrets and configs of that time that the cluster no longer has. They are removed with the copy. */
-async function storeMissing(api: ApiContext, copy: string, { values = [] }: Definition): Promise<void> {
-  const stored = await storeValues(api, copy, { tasks: [], values: [...values] }, true);
-  const isMissing = ({ kind, name }: (typeof values)[0]): boolean =>
-    !hasSecret(api.driver.peer.state(), kind, stored.get(`${kind}/${name}`) ?? name);
-  await storeValues(api, copy, { tasks: [], values: values.filter(isMissing) }, false);
+/**
+ * Stores the secrets and configs of that time that the cluster no longer has, and returns the specs with their new names. They are
+ * removed with the copy, so their names must differ from those that the real stack or another copy would give them.
+ */
+async function withMissingValues(
+  api: ApiContext,
+  copy: string,
+  specs: readonly TaskSpec[],
+  { values = [] }: Definition,
+) {
+  const usual = await storeValues(api, copy, { tasks: [], values: [...values] }, true);
+  const names = new Map<string, string>();
+  for (const value of values) {
+    const wanted = usual.get(`${value.kind}/${value.name}`) ?? value.name;
+    if (hasSecret(api.driver.peer.state(), value.kind, wanted)) continue;
+    const own = { ...value, name: `${value.name.slice(0, 100)}-${copy.slice(-4)}` };
+    const [stored = wanted] = (await storeValues(api, copy, { tasks: [], values: [own] }, false)).values();
+    names.set(`${value.kind}/${wanted}`, stored);
+  }
+  return specs.map((spec) => withStoredNames(spec, names));
 }
 
-async function record(api: ApiContext, copy: StackCopy, specs: readonly TaskSpec[], definition: Definition) {
+async function record(api: ApiContext, copy: StackCopy, isolated: readonly TaskSpec[], definition: Definition) {
   const { name, stack } = copy;
-  const reseal = (spec: TaskSpec): TaskSpec => ({
-    ...spec,
-    env: sealEnv(api.dataKeys, name, openEnv(api.dataKeys, stack, spec.env)),
-  });
-  const deployment = { name, id: `copy.${name}`, source: `a copy of ${stack}`, specs: specs.map(reseal) };
   try {
-    await storeMissing(api, name, definition);
+    const specs = (await withMissingValues(api, name, isolated, definition)).map((spec) => ({
+      ...spec,
+      env: sealEnv(api.dataKeys, name, openEnv(api.dataKeys, stack, spec.env)),
+    }));
     const gone = specs
       .flatMap(referencesOf)
       .find(({ kind, source }) => !hasSecret(api.driver.peer.state(), kind, source));
@@ -190,14 +203,19 @@ async function record(api: ApiContext, copy: StackCopy, specs: readonly TaskSpec
         'not_found',
         `stack ${stack} had the ${gone.kind} ${gone.source} then, which has been removed`,
       );
-    for (const command of deploymentCommands(metaOf(api), deployment, (body) =>
-      beginCopy.create(metaOf(api), { copy, deployment: body }),
-    ))
+    const deployment = { name, id: `copy.${name}`, source: `a copy of ${stack}`, specs };
+    const last = (body: DeployBody) => beginCopy.create(metaOf(api), { copy, deployment: body });
+    for (const command of deploymentCommands(metaOf(api), deployment, last))
       await commitAndApply(api, `a copy of stack ${stack}`, command);
   } catch (error) {
     await api.driver.propose(endCopy.create(metaOf(api), { name, reason: 'it could not begin' }));
     throw error;
   }
+}
+
+function newName(api: ApiContext, stack: string): string {
+  const name = `${stack.slice(0, 40)}-copy-${Buffer.from(api.random.bytes(2)).toString('hex')}`;
+  return stacks.get(api.driver.peer.state(), name) === undefined ? name : newName(api, stack);
 }
 
 /** Returns once the copy is in the records. If this throws, nothing is left of it. */
@@ -206,7 +224,7 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   const { stack, purpose, lifetimeMs } = order;
   expectOk(await api.driver.readCurrent(), `stack ${stack}`);
   expectRealStack(api, stack);
-  const names = { stack, copy: `${stack.slice(0, 40)}-copy-${Buffer.from(api.random.bytes(2)).toString('hex')}` };
+  const names = { stack, copy: newName(api, stack) };
   const chosen = await chooseData(ctx, stack, order, signal);
   const definition = order.specs
     ? { specs: order.specs, notes: [] }
