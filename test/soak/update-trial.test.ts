@@ -216,12 +216,20 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       working = await push('good');
       const master = await home.cluster.master();
       await expect.poll(() => home.must('volume ls'), WAIT).toMatch(/in sync 2\/2/);
+      const [abort, copied] = [new AbortController(), Promise.withResolvers<void>()];
+      home.cluster.fleet
+        .client(master)
+        .followEvents(Date.now(), ({ type }) => type === 'stack.copy-started' && copied.resolve(), abort.signal)
+        .catch(() => {});
       await home.must('compose update --try --monitor 2s --detach', SHOP);
-      await expect.poll(async () => (await latest())?.summary, WAIT).toContain('on a copy: db');
+      await copied.promise;
+      abort.abort();
+      const cutAt = Date.now();
       cut.add(master);
       await home.powerOff(master);
       await expect.poll(async () => (await latest())?.state, WAIT).toMatch(/completed|skipped|back|paused/);
       expect(await latest()).toMatchObject({ state: 'completed', trial: { outcome: 'passed' } });
+      report(`the update completed ${Math.round((Date.now() - cutAt) / 1000)} s after the master had lost power`);
       await home.powerOn(master);
       await expectEveryRow();
       await expect.poll(copies, WAIT).toEqual([]);
