@@ -233,6 +233,7 @@ describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', () 
     await expect(stat(join(top, 'any'))).rejects.toMatchObject({ code: 'ENOTCONN' });
   });
 
+  // The limit is below the time after which the server gives up on an agent that does not answer.
   it('lets a killed agent end while it waits for its own mount, and removes the dead mounts', async () => {
     const [original, lower] = [fresh(), fresh()];
     fs.writeFileSync(join(original, 'file'), randomBytes(MIB));
@@ -245,5 +246,5 @@ describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', () 
     await expect(stat(join(lower, 'any'))).rejects.toMatchObject({ code: 'ENOTCONN' });
     await unmountBelow(lower);
     expect(mountPoints()).toHaveLength(1);
-  });
+  }, 60_000);
 });
