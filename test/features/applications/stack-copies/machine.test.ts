@@ -32,7 +32,6 @@ const [MIB, GIB] = [2 ** 20, 2 ** 30];
 const WAIT = { timeout: 30_000, interval: 20 };
 const clock = createSystemClock();
 afterAll(() => clock.close());
-const cannotMount = lacks('root', 'file:/dev/fuse');
 
 /** A number stands for a file of that size, which is a hole after its first bytes. */
 type Files = Readonly<Record<string, string | number>>;
@@ -262,22 +261,25 @@ describe("the data of a stack's copy", { timeout: 60_000 }, () => {
     expect(world.ended).toEqual([expect.stringContaining('needs its disk space')]);
   });
 
-  it.skipIf(cannotMount)('mounts a large part without storing it, and restores the database beside it', async () => {
-    const photos = { 'a.jpg': 40 * MIB, 'b.jpg': 40 * MIB, 'index.db': 'small' };
-    const lab = await setUp({ photos, db: { 'data/PG_VERSION': '17', 'data/base/1': 70 * MIB } });
-    const { start, volume, real, mounts, here, service } = lab;
-    await start();
-    expect(mounts()).toContain(volume('photos'));
-    expect(mounts()).not.toContain(volume('db'));
-    const original = fs.readFileSync(join(real, 'photos/a.jpg'));
-    expect((await readFile(join(volume('photos'), 'a.jpg'))).equals(original)).toBe(true);
-    expect(chunkFilesOf(here).reduce((sum, { path }) => sum + fs.statSync(path).size, 0)).toBeLessThan(1.5 * MIB);
-    // A synchronous look-up would wait for this very process.
-    expect(await resolveSubPath(volume('photos'), 'new/folder')).toBe(join(volume('photos'), 'new/folder'));
-    lab.world.containers = [{ taskId: `id-${NAME}-app` }];
-    await service.stop?.();
-    expect([lab.world.containers, mounts(), fs.existsSync(lab.top)]).toEqual([[], [], false]);
-  });
+  it.skipIf(lacks('root', 'file:/dev/fuse'))(
+    'mounts a large part without storing it, and restores the database beside it',
+    async () => {
+      const photos = { 'a.jpg': 40 * MIB, 'b.jpg': 40 * MIB, 'index.db': 'small' };
+      const lab = await setUp({ photos, db: { 'data/PG_VERSION': '17', 'data/base/1': 70 * MIB } });
+      const { start, volume, real, mounts, here, service } = lab;
+      await start();
+      expect(mounts()).toContain(volume('photos'));
+      expect(mounts()).not.toContain(volume('db'));
+      const original = fs.readFileSync(join(real, 'photos/a.jpg'));
+      expect((await readFile(join(volume('photos'), 'a.jpg'))).equals(original)).toBe(true);
+      expect(chunkFilesOf(here).reduce((sum, { path }) => sum + fs.statSync(path).size, 0)).toBeLessThan(1.5 * MIB);
+      // A synchronous look-up would wait for this very process.
+      expect(await resolveSubPath(volume('photos'), 'new/folder')).toBe(join(volume('photos'), 'new/folder'));
+      lab.world.containers = [{ taskId: `id-${NAME}-app` }];
+      await service.stop?.();
+      expect([lab.world.containers, mounts(), fs.existsSync(lab.top)]).toEqual([[], [], false]);
+    },
+  );
 });
 
 describe("the host paths of a stack's copy", { timeout: 60_000 }, () => {
@@ -288,7 +290,7 @@ describe("the host paths of a stack's copy", { timeout: 60_000 }, () => {
   }
   const bind = (source: string, target: string) => ({ source, target, readOnly: true });
 
-  it.skipIf(cannotMount)('share one private layer, and change nothing on the host', async () => {
+  it.skipIf(lacks('root', 'file:/dev/fuse'))('share one private layer, and change nothing on the host', async () => {
     const { machines, define, start, records, untilRemoved, mounts } = await setUp({});
     const host = writeFiles(join(machines.dir, 'host'), { 'media/films/one': '1', 'app.conf': 'a', 'fixed.conf': 'b' });
     const server = createServer(() => expect.unreachable()).listen(join(host, 'media/control.sock'));

@@ -33,7 +33,7 @@ const SPECS = ['db', 'app'].map((service) =>
   }),
 );
 
-function cluster() {
+function cluster(realSpecs = SPECS) {
   const state = createState(createCatalog(FEATURE_CORES));
   const world = { now: 0, wallOffset: 0, term: 1, lost: [] as string[] };
   const run = (draft: object) =>
@@ -50,7 +50,7 @@ function cluster() {
   });
   const begin = (fields = {}, name = COPY) => {
     const names = { stack: 'shop', copy: name, node: nodeId('n2') };
-    const { specs } = isolate(SPECS, [], {
+    const { specs } = isolate(realSpecs, [], {
       ...names,
       hasFilesOf: () => true,
       memoryOf: () => 0,
@@ -81,7 +81,7 @@ function cluster() {
     admit('n3'),
   ])
     expect(run(draft)).toMatchObject({ ok: true });
-  expect(send('stack.deploy', deployment('shop', SPECS))).toEqual({ ok: true });
+  expect(send('stack.deploy', deployment('shop', realSpecs))).toEqual({ ok: true });
   const records = () =>
     [...state.tables].flatMap(([prefix, table]) => [...table.keys()].map((key) => `${prefix}/${key}`)).sort();
   return {
@@ -253,8 +253,8 @@ describe('checks', () => {
 });
 
 describe('the judgement of a copy', () => {
-  function judge(reports: Record<string, object>, elapsedMs: number, ended?: 'finished' | 'failed') {
-    const c = cluster();
+  function judge(reports: Record<string, object>, elapsedMs: number, ended?: 'finished' | 'failed', specs = SPECS) {
+    const c = cluster(specs);
     c.begin();
     const task = (service: string) => taskNamed(c.state, `${COPY}-${service}`) as TaskRecord;
     const g = task('db').slots[0]?.generation.g ?? 0;
@@ -321,5 +321,20 @@ describe('the judgement of a copy', () => {
 
   it.each(['finished', 'failed'] as const)('fails a service that has %s while the real one runs', (ended) =>
     expect(judge({}, 0, ended)).toEqual(['db failed', 'final']),
+  );
+
+  it.each([
+    ['healthy', ['db failed', 'final']],
+    ['completed', []],
+  ] as const)(
+    'of a service without restarts that exits with 0, where another waits until it is %s',
+    (condition, expected) => {
+      const specs = SPECS.map((spec) => ({
+        ...spec,
+        restart: { ...spec.restart, policy: 'no' as const },
+        ...(spec.dependsOn && { dependsOn: [{ task: 'shop-db', condition }] }),
+      }));
+      expect(judge({}, 0, 'finished', specs)).toEqual(expected);
+    },
   );
 });

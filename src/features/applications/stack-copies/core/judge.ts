@@ -2,6 +2,7 @@ import type { ClusterView } from '#core/master/cluster-view.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { hasEnded, type SlotRecord, type TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
+import { stackTasks } from '#features/applications/compose/model.ts';
 import { problemOf, reportOf } from '#features/applications/stack-updates/core.ts';
 
 // Reads from the machines' reports whether the services of a copy work.
@@ -48,7 +49,11 @@ export interface Observer extends Pick<ClusterView, 'state' | 'facts' | 'isAlive
 /** Whether the task may exit with code 0, as a migration does. A service that runs in the real stack must keep running. */
 function mayEnd({ state }: Observer, { spec }: TaskRecord): boolean {
   const real = taskNamed(state, spec.copyOf?.task ?? '');
-  return real === undefined || real.desired === 'stopped' || hasEnded(real) || spec.restart.policy === 'no';
+  if (real === undefined || real.desired === 'stopped' || hasEnded(real)) return true;
+  // The real migration may be running just now.
+  return stackTasks(state, spec.stack ?? '').some((other) =>
+    other.spec.dependsOn?.some(({ task, condition }) => task === spec.name && condition === 'completed'),
+  );
 }
 
 function examine(observer: Observer, task: TaskRecord, slot: SlotRecord): Finding | undefined {
