@@ -112,9 +112,10 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
     const library = await findLibrary(lab);
     writePhotos(library, sizeBytes);
     await taskOrg('backup', 'now', '--stack', 'photos');
-    await until('the backup has its copies', LONG_MS, async () => {
+    // The first backup's test restore would otherwise count as the copy's work.
+    await until('the backup has its copies and is verified', LONG_MS, async () => {
       const { items } = await cluster.fleet.request<{ items: BackupView[] }>('GET', '/v1/backups?task=photos-web');
-      return items.some(({ newest, files, underReplicated }) => newest && files > 1 && !underReplicated);
+      return items.some((one) => one.newest && one.files > 1 && !one.underReplicated && one.verifiedAt !== null);
     });
     await lab.run(1, ['sync', '-f', '.'], options);
     const answers = await recordAnswers(lab, CLIENT_HOST, `http://${lab.address(1)}:8080/ready`);
