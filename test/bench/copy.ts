@@ -112,11 +112,12 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
     const library = await findLibrary(lab);
     writePhotos(library, sizeBytes);
     await taskOrg('backup', 'now', '--stack', 'photos');
-    // The first backup's test restore would otherwise count as the copy's work.
-    await until('the backup has its copies and is verified', LONG_MS, async () => {
+    await until('the backup has its copies', LONG_MS, async () => {
       const { items } = await cluster.fleet.request<{ items: BackupView[] }>('GET', '/v1/backups?task=photos-web');
-      return items.some((one) => one.newest && one.files > 1 && !one.underReplicated && one.verifiedAt !== null);
+      return items.some((one) => one.newest && one.files > 1 && !one.underReplicated);
     });
+    // Otherwise the cluster would start a test restore by itself, which would count as the copy's work.
+    await taskOrg('backup', 'verify', 'photos-web');
     await lab.run(1, ['sync', '-f', '.'], options);
     const answers = await recordAnswers(lab, CLIENT_HOST, `http://${lab.address(1)}:8080/ready`);
     await until('the client is answered', TIMEOUT_MS, () => answers().length > 0);
