@@ -243,7 +243,10 @@ export function tryCommand(program: Command): void {
     .description(
       'run an isolated, temporary copy of a stack on the data of a backup; without arguments, list the copies',
     )
-    .option('--at <when>', 'the last backups up to an age (2h), a time, a date or yesterday (default: the newest)')
+    .option(
+      '--at <when>',
+      'the last backups up to an age (2h), a time (local unless it has a zone), the end of a date, or yesterday (default: the newest)',
+    )
     .addOption(option('--backup <ids>', 'these backups or branches, separated by commas', 'offsite', 'from'))
     .option('--offsite', "use off-site snapshots instead of the cluster's own backups")
     .option('--from <target>', 'the same, from this off-site target')
