@@ -57,9 +57,9 @@ export function apiTests({ cluster }: TestCluster): void {
       const { body } = await cluster().http(1, 'GET', '/metrics');
       const exposed = [...body.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name);
       const firstColumn = readFileSync('docs/metrics.md', 'utf8').match(/^\| `[^|]+/gm) ?? [];
-      // This cluster has no replicated volume, off-site target or domain. Their own tests check those metrics.
+      // This cluster has no replicated volume, off-site target, domain or check of a stack. Their own tests check those metrics.
       const listed = firstColumn.flatMap((cell) =>
-        /taskorg_(volume|offsite|certificate)_/.test(cell) ? [] : (cell.match(/\w+/g) ?? []),
+        /taskorg_(volume|offsite|certificate|stack_check)_/.test(cell) ? [] : (cell.match(/\w+/g) ?? []),
       );
       expect(exposed).toContain('taskorg_term');
       expect(listed.sort()).toEqual(exposed.sort());

@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { copyLines, statusOf } from '#cli/commands/status.ts';
 import { type CheckResult, checkSchedules, stackChecks } from '#features/applications/stack-copies/model.ts';
@@ -50,6 +51,8 @@ it('names the service, the reason and the logs of a failure, and lists the copie
   expect(status.problems).toEqual([{ kind: 'check', name: 'shop', problem, next }]);
   expect(alerts).toMatchObject([{ subject: 'shop', message: `stack shop: ${problem}. Next: ${next}` }]);
   expect(lines[1]).toBe(`Copies    ${COPY} of shop, on n2, ends within 1h`);
+  const listed = readFileSync('docs/metrics.md', 'utf8').match(/(?<=^\| `)taskorg_stack_check_\w+/gm);
+  expect(metrics?.match(/(?<=^# TYPE )\w+/gm)).toEqual(listed);
   expect(metrics).toContain('taskorg_stack_check_failed{stack="shop"} 1');
   expect(metrics).toContain(`taskorg_stack_check_last_success_timestamp_seconds{stack="shop"} ${PASSED.at / 1000}`);
 });
