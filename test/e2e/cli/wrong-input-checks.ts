@@ -11,6 +11,7 @@ export function wrongInputTests({ cluster, cli, ok }: TestCluster): void {
         [['ps', '--format', 'xml'], /Allowed choices are table, json/],
         [['ps', '--filter', 'foo=1'], /no such field\nHint: fields: id, name/],
         [['logs', '--tail', 'x', 'talk'], /expected a whole number/],
+        [['update', 'talk'], /needs --cpus, --cpuset-cpus or --memory\nHint: .*task-org compose update/],
         [['apply', '-f', 'no-such-file'], /there is no such file/],
         [
           ['run', '--runtime', 'process', '--cpus', 'x', '--memory', 'y', '--replicas', '-1', '--', 'true'],
