@@ -47,7 +47,8 @@ const ExecRequest = Compile(
     copyId: Type.String({ maxLength: 256 }),
     runtime: Type.String(),
     options: Type.Object({
-      command: Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 256 }),
+      // More words than fit into the HTTP header that carries them to the first peer.
+      command: Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 8192 }),
       env: Type.Record(Type.String(), Type.String()),
       tty: Type.Boolean(),
       interactive: Type.Boolean(),

@@ -17,6 +17,7 @@ export function runningTaskTests({ cluster, cli, ok }: TestCluster): void {
           code: 0,
           out: 'through',
         });
+        expect(await ok(n, 'exec', 'talk', 'sh', '-c', 'echo $#', 'sh', ...Array(1000).fill('x'))).toBe('1000\n');
       }
     });
 
