@@ -1,8 +1,13 @@
 import { PassThrough } from 'node:stream';
 import type { ApiClient } from '#client/api-client.ts';
 import { streamExec } from '#client/exec.ts';
+import { replicaCauseOf } from '#model/released/causes.ts';
+import { escapeLine } from '#model/terminal-text.ts';
+import type { TaskView } from '#services/api/schemas.ts';
 import { encodeFrame, FRAME } from '#services/remote/stream-frames.ts';
 import { resolveEnvironment } from './environment.ts';
+
+const SILENCE_MS = 2000;
 
 export interface ExecFlags {
   detach?: boolean;
@@ -33,6 +38,25 @@ async function* input(options: ExecFlags): AsyncGenerator<Uint8Array> {
   yield encodeFrame(FRAME.endOfInput);
 }
 
+/** Says once for each freeze why a silent command waits. Output restarts the timer, which ends with `signal`. */
+function explainFreezes(client: ApiClient, task: string, slot: number, signal: AbortSignal): NodeJS.Timeout {
+  let wasFrozen = false;
+  async function check(): Promise<void> {
+    const { name, slots } = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(task)}`, signal);
+    const isFrozen = slots.some((one) => one.slot === slot && replicaCauseOf(one)?.kind === 'frozen');
+    const text = `${name} is frozen, so the command waits until the master renews its lease. For the reason: task-org why ${name}`;
+    if (isFrozen && !wasFrozen) process.stderr.write(`${escapeLine(text)}\n`);
+    wasFrozen = isFrozen;
+  }
+  // If the peer is gone, the command's own connection reports that.
+  const timer = setTimeout(async () => {
+    await check().catch(() => {});
+    if (!signal.aborted) timer.refresh();
+  }, SILENCE_MS);
+  signal.addEventListener('abort', () => clearTimeout(timer));
+  return timer;
+}
+
 /** Connects this terminal to a command in a replica, and takes over its exit code. */
 export async function execInTask(client: ApiClient, task: string, words: string[], flags: ExecFlags): Promise<void> {
   const options = flags.detach ? { ...flags, interactive: false, tty: false } : flags;
@@ -48,15 +72,21 @@ export async function execInTask(client: ApiClient, task: string, words: string[
     size: tty && process.stdout.columns > 0 ? { columns: process.stdout.columns, rows: process.stdout.rows } : null,
   };
   if (tty) process.stdin.setRawMode(true);
+  const ended = new AbortController();
+  const silence = explainFreezes(client, task, options.slot, ended.signal);
   try {
     process.exitCode = await streamExec(client, {
       task,
       slot: options.slot,
       options: request,
       input: input({ ...options, tty }),
-      onOutput: ({ stream, data }) => process[stream].write(data),
+      onOutput: ({ stream, data }) => {
+        silence.refresh();
+        process[stream].write(data);
+      },
     });
   } finally {
+    ended.abort();
     if (tty) process.stdin.setRawMode(false);
     process.stdin.destroy();
   }

@@ -145,12 +145,16 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     expect(await sh('c ps --format json db')).toContain('"restarts":0');
   });
 
-  it('refuses to write to a fenced replica', async () => {
+  it('refuses to write to a fenced replica, and says why exec waits for it', async () => {
     await lab.cut(2);
     await expect.poll(() => sh('c ps db', 'ours', 2), { timeout: 60_000, interval: 500 }).toContain('frozen');
     expect(await sh('c cp Dockerfile db:/data/fenced 2>&1 || true', 'ours', 2)).toMatch(
       /lost its lease.*nothing was written/,
     );
+    await sh('(c exec db true >waiting 2>&1 </dev/null &)', 'ours', 2);
+    await expect
+      .poll(() => sh('cat waiting', 'ours', 2))
+      .toMatch(/^ours-db is frozen, so the command waits .*task-org why ours-db\n$/);
     await lab.heal();
     await expect.poll(() => sh('c exec db ls /data'), { timeout: 90_000, interval: 500 }).toContain('big');
     expect(await inDb('ls /data')).not.toContain('fenced');
