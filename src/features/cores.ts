@@ -1,9 +1,9 @@
 import type { FeatureCore } from '#core/peer/feature.ts';
-import { accessCore } from './cluster/api-access/core.ts';
+import { apiAccessCore } from './cluster/api-access/core.ts';
 import { adoptCore } from './applications/adopt/core.ts';
 import { backupCore } from './data/backup/core.ts';
 import { capacityCore } from './cluster/capacity/core.ts';
-import { codeCore } from './compute/code-runs/core.ts';
+import { codeRunsCore } from './compute/code-runs/core.ts';
 import {
   bindImportsCore,
   composeCore,
@@ -11,17 +11,17 @@ import {
   oneOffCore,
   stackSecretsCore,
 } from './applications/compose/core.ts';
-import { containersCore } from './applications/container-tools/core.ts';
+import { containerToolsCore } from './applications/container-tools/core.ts';
 import { domainsCore } from './network/https-domains/core.ts';
 import { gitCore } from './applications/git/core.ts';
-import { keysCore } from './cluster/key-rotation/core.ts';
+import { keyRotationCore } from './cluster/key-rotation/core.ts';
 import { networkCore } from './network/service-network/core.ts';
-import { mountsCore } from './data/project-volumes/core.ts';
+import { projectVolumesCore } from './data/project-volumes/core.ts';
 import { offsiteCore } from './data/offsite/core.ts';
 import { outagesCore } from './monitoring/outages/core.ts';
-import { powerCore } from './cluster/reboots/core.ts';
+import { rebootsCore } from './cluster/reboots/core.ts';
 import { replicationCore } from './data/replication/core.ts';
-import { rolloutCore } from './applications/rolling-updates/core.ts';
+import { rollingUpdatesCore } from './applications/rolling-updates/core.ts';
 import { hostAccessCore } from './applications/host-access/core.ts';
 import { imagesCore } from './applications/images/core.ts';
 import { secretsCore } from './applications/secrets/core.ts';
@@ -32,8 +32,8 @@ import { stackCopiesCore } from './applications/stack-copies/core.ts';
 import { stackUpdatesCore } from './applications/stack-updates/core.ts';
 import { strategiesCore } from './compute/strategies/core.ts';
 import { trashCore } from './data/trash/core.ts';
-import { upgradeCore } from './cluster/peer-upgrades/core.ts';
-import { webhooksCore } from './monitoring/alerts/core.ts';
+import { peerUpgradesCore } from './cluster/peer-upgrades/core.ts';
+import { alertsCore } from './monitoring/alerts/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
 export const FEATURE_CORES: readonly FeatureCore[] = [
@@ -42,14 +42,14 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   jobsCore,
   composeCore,
   networkCore,
-  mountsCore,
-  rolloutCore,
+  projectVolumesCore,
+  rollingUpdatesCore,
   secretsCore,
   stackSecretsCore,
   hostAccessCore,
-  codeCore,
-  accessCore,
-  webhooksCore,
+  codeRunsCore,
+  apiAccessCore,
+  alertsCore,
   chainsCore,
   strategiesCore,
   replicationCore,
@@ -58,12 +58,12 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   bindImportsCore,
   jobFilesCore,
   offsiteCore,
-  containersCore,
-  upgradeCore,
+  containerToolsCore,
+  peerUpgradesCore,
   domainsCore,
   adoptCore,
-  powerCore,
-  keysCore,
+  rebootsCore,
+  keyRotationCore,
   stackUpdatesCore,
   outagesCore,
   capacityCore,

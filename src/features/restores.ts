@@ -4,7 +4,7 @@ import { gitRestore } from './applications/git/restore.ts';
 import { hostnameRestore } from './applications/container-tools/restore.ts';
 import { domainRestore } from './network/https-domains/restore.ts';
 import { clusterSettingsRestore } from './data/export/restore.ts';
-import type { FeatureRestores } from './restore.ts';
+import type { FeatureRestores } from './restore-hooks.ts';
 import { secretRestore } from './applications/secrets/restore.ts';
 import { strategyRestore } from './compute/strategies/restore.ts';
 

@@ -15,7 +15,7 @@ export function unsettled(world: World): string | undefined {
   const leader = world.leader();
   const peer = leader?.peer;
   if (!leader || !peer) return 'no leader';
-  return notTogether(world, leader, peer) ?? withoutVerdict(world) ?? notRunning(world, peer);
+  return notTogether(world, leader, peer) ?? withoutComparison(world) ?? notRunning(world, peer);
 }
 
 function notTogether(world: World, leader: Machine, peer: Peer): string | undefined {
@@ -33,7 +33,7 @@ function notTogether(world: World, leader: Machine, peer: Peer): string | undefi
   return undefined;
 }
 
-function withoutVerdict(world: World): string | undefined {
+function withoutComparison(world: World): string | undefined {
   const kept = world.invariants.unsettled();
   return kept.length > 0 ? `kept submissions without a verdict: ${kept.slice(0, 3).join(' ')}` : undefined;
 }

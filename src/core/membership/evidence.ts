@@ -1,5 +1,5 @@
 import type { Context, Member } from './context.ts';
-import type { Verdict } from './suspicion.ts';
+import type { SuspicionResult } from './suspicion.ts';
 
 // Builds the text that shows a user why the failure detector considers a member silent or dead.
 
@@ -24,7 +24,7 @@ export function ownEvidence(ctx: Context, member: Member): string[] {
   return words;
 }
 
-export function agreement(verdict: Verdict): string {
+export function agreement(verdict: SuspicionResult): string {
   const { agree, couldAccuse } = verdict;
   if (couldAccuse === 1) return `${agree.join(', ')} had no other peer to ask`;
   return `${agree.length} of ${count(couldAccuse, 'peer', 'peers')} agree: ${agree.join(', ')}`;

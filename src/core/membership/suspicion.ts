@@ -17,7 +17,7 @@ export function suspicionTimeoutMs(config: MembershipConfig, confirmations: numb
 }
 
 /** The state of a suspicion. `deathAt` is undefined if the evidence is insufficient. */
-export interface Verdict {
+export interface SuspicionResult {
   readonly deathAt: number | undefined;
   /** This peer and the others whose accusation counts. */
   readonly agree: readonly NodeId[];
@@ -29,7 +29,7 @@ export interface Verdict {
 const canAccuse = (ctx: Context, peer: Member): boolean =>
   peer.known && peer.view.status === 'alive' && !agentGone(ctx, peer);
 
-export function verdictOn(ctx: Context, member: Member): Verdict {
+export function verdictOn(ctx: Context, member: Member): SuspicionResult {
   const own = member.claims.get(ctx.self);
   const agree: NodeId[] = [ctx.self];
   if (own?.kind !== 'suspect') return { deathAt: undefined, agree, couldAccuse: 1 };

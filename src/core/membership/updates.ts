@@ -20,7 +20,7 @@ import { answerWaiters, inquire, refreshAccusers, setClaim, showClaims } from '.
 import { neighboursOf, ringOf } from './monitors.ts';
 import { announce, selfUpdate } from './dissemination.ts';
 import { relayArrival, relayDeath, relaySuspicion, report } from './relay.ts';
-import { type Verdict, verdictOn } from './suspicion.ts';
+import { type SuspicionResult, verdictOn } from './suspicion.ts';
 import type { MembershipEvent, MemberUpdate } from './types.ts';
 
 // Applies other members' updates (SWIM 4.1, 4.2), declares deaths, and tracks the admitted set. A higher incarnation (a
@@ -174,7 +174,7 @@ export function weighAccused(ctx: Context): void {
   }
 }
 
-function declareDead(ctx: Context, member: Member, verdict: Verdict): void {
+function declareDead(ctx: Context, member: Member, verdict: SuspicionResult): void {
   markGone(ctx, member, 'dead', [...ownEvidence(ctx, member), agreement(verdict)], verdict.agree);
   report(ctx, member);
 }

@@ -49,7 +49,7 @@ const KNOWS_IMPORTS = 11;
 const RECHOOSES = 11;
 
 /** Whether a proposed backup becomes the newest, becomes a branch (with the reason), or is refused. */
-type Verdict = { readonly newest: BackupRecord } | { readonly branch: string } | Refusal;
+type BackupDisposition = { readonly newest: BackupRecord } | { readonly branch: string } | Refusal;
 
 /** The slot that owns the data set. Undefined if the task was removed or scaled below that slot. */
 export function ownerOf(state: ClusterState, set: DataSetId): TaskSlot | undefined {
@@ -119,10 +119,10 @@ function record(change: Change, owner: TaskSlot, backup: TakenBackup): ApplyResu
     clusterSupports(change.state, KNOWS_IMPORTS) && { importedAt: wallMs(0) };
   const known = change.state.dataSets.get(id) ?? { id, taskId: task.id, backups: [], branches: [], ...origin };
   if (newestBackup(known)?.root === backup.root) return OK;
-  const verdict = verdictOn(change.state, owner, backup);
-  if ('code' in verdict) return verdict;
-  if ('branch' in verdict) return addBranch(change, known, backup, verdict.branch);
-  return addNewest(change, keepOf(task), { ...known, taskId: task.id }, verdict.newest);
+  const disposition = dispositionOf(change.state, owner, backup);
+  if ('code' in disposition) return disposition;
+  if ('branch' in disposition) return addBranch(change, known, backup, disposition.branch);
+  return addNewest(change, keepOf(task), { ...known, taskId: task.id }, disposition.newest);
 }
 
 /**
@@ -132,14 +132,14 @@ function record(change: Change, owner: TaskSlot, backup: TakenBackup): ApplyResu
 export function backupWithRelease(change: Change, owner: TaskSlot, backup: TakenBackup): ApplyResult {
   const newest = newestBackup(change.state.dataSets.get(dataSetOf(owner.task.spec.name, owner.slot.slot)));
   if (newest?.root !== backup.root) {
-    const verdict = verdictOn(change.state, owner, backup);
-    if ('code' in verdict) return verdict;
-    if ('branch' in verdict) return refused('stale', `the last backup would be a branch: ${verdict.branch}`);
+    const disposition = dispositionOf(change.state, owner, backup);
+    if ('code' in disposition) return disposition;
+    if ('branch' in disposition) return refused('stale', `the last backup would be a branch: ${disposition.branch}`);
   }
   return record(change, owner, backup);
 }
 
-function verdictOn(state: ClusterState, { task, slot }: TaskSlot, backup: TakenBackup): Verdict {
+function dispositionOf(state: ClusterState, { task, slot }: TaskSlot, backup: TakenBackup): BackupDisposition {
   const { name, backup: policy } = task.spec;
   if (policy === undefined) return refused('refused', `task ${name} has no backup (any more)`);
   if (backup.generation.epoch === 0 && clusterSupports(state, KNOWS_UNKNOWN_DATA))

@@ -18,7 +18,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
-import type { MountService } from '#features/data/project-volumes/service.ts';
+import type { ProjectVolumeService } from '#features/data/project-volumes/service.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
 import { ejectRoutes } from './eject/routes.ts';
@@ -40,7 +40,7 @@ export function createAdoptService(
   replication: ReplicationService,
   blobs: BlobService,
   images: ImageService,
-  { seedManifest }: MountService,
+  { seedManifest }: ProjectVolumeService,
 ): FeatureService {
   const addEjectRoutes = ejectRoutes(ctx, replication, blobs, images);
   const holdersOf = (stack: string, signal: AbortSignal): Promise<Holders> =>

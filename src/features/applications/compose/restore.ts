@@ -1,6 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { toTaskOrgError } from '#model/errors.ts';
-import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '#features/restore.ts';
+import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '#features/restore-hooks.ts';
 import { fileParts, revisions } from './core/revisions.ts';
 import { openProject } from './sealed-project.ts';
 

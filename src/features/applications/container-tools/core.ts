@@ -54,4 +54,4 @@ export const keepHostname = defineCommand({
   },
 });
 
-export const containersCore: FeatureCore = { records: [keptHostnames], commands: [keepHostname] };
+export const containerToolsCore: FeatureCore = { records: [keptHostnames], commands: [keepHostname] };

@@ -1,6 +1,12 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { type DataSetId, partsOfDataSet } from '#model/backups.ts';
-import { type ExportedState, type FeatureRestore, importRecord, isRecordOf, recordsOf } from '#features/restore.ts';
+import {
+  type ExportedState,
+  type FeatureRestore,
+  importRecord,
+  isRecordOf,
+  recordsOf,
+} from '#features/restore-hooks.ts';
 import { keptHostnames } from './core.ts';
 
 /** Imports the kept host names, also in a partial restore: a task that is restored later needs its name as well. */

@@ -12,7 +12,7 @@ import { METHOD_ACCESS } from './schemas.ts';
 import { createAccessServer, type ServerDependencies } from './server.ts';
 
 /** The files and processes of running containers, from any machine, and their host names. */
-export function createContainerService(
+export function createContainerToolService(
   ctx: FeatureContext,
   data: Pick<ServerDependencies, 'betweenBackups' | 'flush'>,
 ): FeatureService {

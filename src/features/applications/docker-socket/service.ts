@@ -8,7 +8,7 @@ import { METHOD_METADATA, VIEW_DIRECTORY } from './model.ts';
 import type { Publisher } from './service/publisher.ts';
 
 /** Gives containers a read-only view of the cluster in place of Docker's socket. See README.md. */
-export function createSocketViewService(ctx: FeatureContext): FeatureService {
+export function createDockerSocketService(ctx: FeatureContext): FeatureService {
   let publisher: Promise<Publisher> | undefined;
   let loaded: Publisher | undefined;
   const open = (): Promise<Publisher> =>

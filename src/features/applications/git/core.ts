@@ -1,6 +1,6 @@
 import type { FeatureCore } from '#core/peer/feature.ts';
 import { setGrant } from './core/grants.ts';
-import { approve, deployCommit, importLink, outcomeHook, recordVerdict, setPolicy, unlink } from './core/links.ts';
+import { approve, deployCommit, importLink, outcomeHook, recordComparison, setPolicy, unlink } from './core/links.ts';
 import { putRepository, recordPoll, removeRepository, requestPoll } from './core/repositories.ts';
 import { fetchStates, links, repositories } from './model.ts';
 
@@ -10,7 +10,7 @@ export const gitCore: FeatureCore = {
   records: [repositories, fetchStates, links],
   commands: [
     ...[putRepository, removeRepository, requestPoll, recordPoll],
-    ...[recordVerdict, deployCommit, approve, setPolicy, setGrant, unlink, importLink],
+    ...[recordComparison, deployCommit, approve, setPolicy, setGrant, unlink, importLink],
   ],
   afterApply: outcomeHook,
 };

@@ -135,7 +135,7 @@ export type Choices = Static<typeof Choices>;
 export const LINK_STATES = ['pending', 'waiting', 'held', 'invalid', 'deploying', 'deployed', 'failed'] as const;
 
 /** What the master found when it last compared git's files with the stack. */
-export const VERDICT = {
+export const COMPARISON_FIELDS = {
   state: Type.Enum(LINK_STATES),
   reason: Reason,
   /** What a person has to agree to. It is empty if the stack only waits for the approval that its policy asks for. */
@@ -154,7 +154,7 @@ const SharedName = Type.Optional(StackName);
 
 /** Ties a stack to its folder in a repository. */
 export const Link = Closed({
-  ...VERDICT,
+  ...COMPARISON_FIELDS,
   repository: RepositoryName,
   path: RepositoryPath,
   /** The log index of the record's last change. The master's commands name it, so that a late one does nothing. */

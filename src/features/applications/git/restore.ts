@@ -1,6 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode } from '#model/errors.ts';
-import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '#features/restore.ts';
+import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '#features/restore-hooks.ts';
 import { openCredentials } from './credentials.ts';
 import { links, type Repository, repositories } from './model.ts';
 

@@ -18,7 +18,7 @@ export {
   unpinBackup,
 } from './core/history.ts';
 
-export const rolloutCore: FeatureCore = {
+export const rollingUpdatesCore: FeatureCore = {
   records: [rollouts, histories, revisionSpecs],
   commands: [advanceRollout, reportImage, reportBackup, rollBackTask, scaleTask],
   afterApply: { ...rolloutHook, operations: { kind: 'rollout', list: rolloutOperations } },

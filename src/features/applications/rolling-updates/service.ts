@@ -27,7 +27,7 @@ const REPORT_TIMEOUT_MS = 5_000;
 type StartsFrom = (replica: DesiredReplica, root: ChunkId) => Promise<boolean>;
 
 /** A machine's part of a rollout: it fetches the new image ahead, and names the last backup of the old version. */
-export function createRolloutService(
+export function createRollingUpdateService(
   ctx: FeatureContext,
   images: FeatureService,
   hasSecret: HasSecret,

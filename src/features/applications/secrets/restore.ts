@@ -7,7 +7,7 @@ import {
   isRecordOf,
   recordsOf,
   type TaskToRestore,
-} from '#features/restore.ts';
+} from '#features/restore-hooks.ts';
 import { decrypt, openEnv } from './cipher.ts';
 import { SECRET_TABLES } from './model.ts';
 

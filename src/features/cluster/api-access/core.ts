@@ -252,7 +252,7 @@ export const appendAudit = defineCommand({
   },
 });
 
-export const accessCore: FeatureCore = {
+export const apiAccessCore: FeatureCore = {
   records: [apiTokens, auditEntries, users, secondFactors],
   commands: [createToken, revokeToken, appendAudit, putUser, removeUser, deleteExpired, setSecondFactor, useCode],
   controllers: [expiry],

@@ -25,7 +25,11 @@ export { webhookRoutes } from './webhooks.ts';
 
 export const loadClusterCa = () => import('./certificates.ts');
 
-export function createAccessService(ctx: FeatureContext, lookups: StackLookups, page: PublishedPage): FeatureService {
+export function createApiAccessService(
+  ctx: FeatureContext,
+  lookups: StackLookups,
+  page: PublishedPage,
+): FeatureService {
   const credentials = new Credentials(ctx);
   const links = new DownloadLinks(ctx, credentials);
   const audit = new AuditLog(ctx);

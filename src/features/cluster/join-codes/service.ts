@@ -10,7 +10,7 @@ import { checkLeave, leave, METHOD_LEAVE, obstacles, removeMember } from './leav
 import { Pairing } from './pairing.ts';
 import { AdmittedNode, LeaveView, PairingView, PendingNodes } from './schemas.ts';
 
-export function createPairingService(ctx: FeatureContext): FeatureService {
+export function createJoinCodeService(ctx: FeatureContext): FeatureService {
   let pairing: Pairing | undefined;
   let started: ApiContext | undefined;
   return {

@@ -39,4 +39,4 @@ export const rotateKeys = defineCommand({
   },
 });
 
-export const keysCore: FeatureCore = { records: [keyRotations], commands: [rotateKeys] };
+export const keyRotationCore: FeatureCore = { records: [keyRotations], commands: [rotateKeys] };

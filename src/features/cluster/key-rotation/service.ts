@@ -88,7 +88,7 @@ async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationVi
   return await view(api);
 }
 
-export function createKeyService(): FeatureService {
+export function createKeyRotationService(): FeatureService {
   // The schema accepts any value, because a schema error would quote the key. `withRecoveryKey` validates the key.
   const recoveryKey = Type.Unknown({ description: "the off-site targets' new recovery key, if there are any" });
   const body = fields({ recoveryKey: Type.Optional(recoveryKey) });

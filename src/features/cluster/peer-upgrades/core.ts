@@ -166,7 +166,7 @@ function upgradeOperations(state: ClusterState): Operation[] {
   });
 }
 
-export const upgradeCore: FeatureCore = {
+export const peerUpgradesCore: FeatureCore = {
   records: [upgrades, upgradeMachines, upgradeFiles],
   commands: [storeFile, startUpgrade, endUpgrade, setMachine],
   afterApply: {

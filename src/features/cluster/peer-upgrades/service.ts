@@ -5,7 +5,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { latestUpgrade, upgradeFiles, upgradeMachines } from './core.ts';
 import { answerInstallation, upgradeRoutes } from './routes.ts';
 
-export function createUpgradeService(ctx: FeatureContext, blobs: BlobService): FeatureService {
+export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService): FeatureService {
   const { peer } = ctx.driver;
   const closing = new AbortController();
   const files = () => [...upgradeFiles.all(peer.state()).values()];

@@ -4,7 +4,7 @@ import { awaitsMachine } from './core/readiness.ts';
 import { absences, COMMANDS, RECORDS, rebootOperations } from './core/records.ts';
 import { POWER_VERSION } from './model.ts';
 
-export const powerCore: FeatureCore = {
+export const rebootsCore: FeatureCore = {
   records: RECORDS,
   commands: COMMANDS,
   afterApply: {

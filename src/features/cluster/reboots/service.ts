@@ -10,7 +10,7 @@ import { localSystem } from './system.ts';
 
 const POLL_MS = 500;
 
-export function createPowerService(ctx: FeatureContext, storage: Storage): FeatureService {
+export function createRebootService(ctx: FeatureContext, storage: Storage): FeatureService {
   const { state } = ctx.driver.peer;
   const machine = new Machine(ctx, localSystem(ctx), storage);
   let activity: 'idle' | 'following' | 'closed' = 'idle';

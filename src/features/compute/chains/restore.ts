@@ -1,5 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '#features/restore.ts';
+import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '#features/restore-hooks.ts';
 import { chainClient } from './client.ts';
 import { chains, sessions } from './core/records.ts';
 import { keptValues } from './model/parameters.ts';

@@ -26,7 +26,7 @@ const retention: LeaderController = {
   },
 };
 
-export const codeCore: FeatureCore = {
+export const codeRunsCore: FeatureCore = {
   records: [activeRuns, finishedRuns, executors, imageLists],
   commands: [...runCommands, changeAllowedImages],
   controllers: [

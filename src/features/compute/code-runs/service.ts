@@ -14,7 +14,7 @@ import { createRunFiles } from './service/run-files.ts';
 const MAINTENANCE_MS = 15_000;
 
 /** Compile-and-run. It has no thread and no timer until the cluster is first asked to run code. */
-export function createCodeService(ctx: FeatureContext, blobs: AgentBlobs, images: ImageService): FeatureService {
+export function createCodeRunService(ctx: FeatureContext, blobs: AgentBlobs, images: ImageService): FeatureService {
   const { peer } = ctx.driver;
   const closing = new AbortController();
   const { signal } = closing;

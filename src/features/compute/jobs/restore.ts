@@ -2,7 +2,13 @@ import type { ApiClient } from '#client/api-client.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { sharedTaskName } from '#model/shared-volumes.ts';
-import { type ExportedState, type FeatureRestore, importRecord, isRecordOf, recordsOf } from '#features/restore.ts';
+import {
+  type ExportedState,
+  type FeatureRestore,
+  importRecord,
+  isRecordOf,
+  recordsOf,
+} from '#features/restore-hooks.ts';
 import { schedules } from './core/records.ts';
 import type { ScheduleRecord } from './model.ts';
 

@@ -3,7 +3,13 @@ import type { ApiClient } from '#client/api-client.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { type ExportedState, type FeatureRestore, importRecord, isRecordOf, recordsOf } from '#features/restore.ts';
+import {
+  type ExportedState,
+  type FeatureRestore,
+  importRecord,
+  isRecordOf,
+  recordsOf,
+} from '#features/restore-hooks.ts';
 import { CHAIN_LABEL } from '#features/compute/chains/model.ts';
 import { decrypt, encrypt, openEnv, sealEnv } from '#features/applications/secrets/restore.ts';
 import { architectureClient, strategyClient } from './client.ts';

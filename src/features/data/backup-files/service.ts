@@ -142,7 +142,7 @@ function listingRoutes(app: Routes, ctx: FilesContext): void {
     );
 }
 
-export function createFileService(
+export function createBackupFileService(
   deps: FeatureContext,
   blobs: AgentBlobs,
   offsite: OffsiteReader,

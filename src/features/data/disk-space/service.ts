@@ -29,7 +29,7 @@ const METHOD_USAGE = 'disk.usage';
 const USAGE_TIMEOUT_MS = 8_000;
 const checkUsage = checker(DiskUsage);
 
-export function createDiskService(ctx: FeatureContext, sources: UsageSources): FeatureService {
+export function createDiskSpaceService(ctx: FeatureContext, sources: UsageSources): FeatureService {
   const { dataDir, driver, transport, runtime, clock, log } = ctx;
   let report: Promise<() => Promise<DiskUsage>> | undefined;
   let engineDirs: readonly string[] = [];

@@ -15,11 +15,11 @@ import { packFiles } from '#services/archive/pack.ts';
 import { FILES_PART } from '#features/compute/job-files/model.ts';
 import { Uploaded } from '#features/compute/job-files/schemas.ts';
 import type { JobFilesService } from '#features/compute/job-files/service.ts';
-import { type MountService, SEED_PART } from '#features/data/project-volumes/service.ts';
+import { type ProjectVolumeService, SEED_PART } from '#features/data/project-volumes/service.ts';
 import { FRAMES_TYPE, readImage, readSnapshot } from './import-frames.ts';
 import { commitRoutes, FramesBody, type SnapshotDeps, stagingRoutes } from './snapshot-routes.ts';
 
-export type ExportDeps = SnapshotDeps & Pick<JobFilesService, 'upload'> & Pick<MountService, 'replaceParts'>;
+export type ExportDeps = SnapshotDeps & Pick<JobFilesService, 'upload'> & Pick<ProjectVolumeService, 'replaceParts'>;
 export type ExportApiContext = ApiContext & ExportDeps;
 
 export function importRoutes(app: Routes, ctx: ExportApiContext): void {

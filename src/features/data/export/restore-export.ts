@@ -10,7 +10,7 @@ import type { ProgressReporter } from '#terminal/progress.ts';
 import type { ImageView } from '#features/applications/images/client.ts';
 import type { Uploaded } from '#features/compute/job-files/schemas.ts';
 import { scheduleRestore } from '#features/compute/jobs/restore.ts';
-import type { FeatureRestore, FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestore, FeatureRestores } from '#features/restore-hooks.ts';
 import { contentsOf } from './contents.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { type Guard, planGuard, type RestoreMode } from './restore-guard.ts';

@@ -1,7 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import type { FeatureRestore } from '#features/restore.ts';
+import type { FeatureRestore } from '#features/restore-hooks.ts';
 import type { Probed } from './guard-routes.ts';
 import { claimsOf, MAX_PROBED, type Manifest } from './manifest.ts';
 

@@ -1,5 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
-import type { ExportedState, FeatureRestore } from '#features/restore.ts';
+import type { ExportedState, FeatureRestore } from '#features/restore-hooks.ts';
 import type { ExportView } from './view.ts';
 
 /** The cluster-wide settings that do not depend on its machines. */

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { SEE_RESTORE } from '#terminal/help.ts';
-import type { FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { addCommand } from './cli/add.ts';
 import { inspectCommand, lsCommand } from './cli/ls.ts';
 import { keyCommand, rmCommand, updateCommand } from './cli/manage.ts';

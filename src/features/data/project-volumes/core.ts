@@ -221,7 +221,7 @@ export const reportConflicts = defineCommand({
   },
 });
 
-export const mountsCore: FeatureCore = {
+export const projectVolumesCore: FeatureCore = {
   records: [conflictRecords, choiceRecords, liveRecords],
   commands: [storeSnapshot, removeSeeds, reportConflicts, recordChoice, recordLive, releaseShipped],
   controllers: [shippedController],

@@ -41,7 +41,7 @@ export interface VolumeTransfers {
   readonly partsOf: (task: string, signal: AbortSignal) => Promise<readonly string[]>;
 }
 
-export interface MountService extends FeatureService {
+export interface ProjectVolumeService extends FeatureService {
   /** The backup service's hooks, extended by groups and seeds. */
   readonly dataHooks: DataHooks;
   readonly transfers: VolumeTransfers;
@@ -49,7 +49,7 @@ export interface MountService extends FeatureService {
   readonly seedManifest: WithoutContext<typeof seedManifest>;
 }
 
-export function createMountService(
+export function createProjectVolumeService(
   { driver, runtime, clock, log }: FeatureContext,
   blobs: BlobService,
   {
@@ -60,7 +60,7 @@ export function createMountService(
   }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'volumeData'>,
   stacks: Pick<MountContext, 'dataOwnersOf' | 'isStackData' | 'movedVolumes'>,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
-): MountService {
+): ProjectVolumeService {
   const [{ peer, propose }, selections] = [driver, new Set<StoredSnapshot>()];
   const ctx: MountContext = {
     peer,

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
-import type { FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { addConnectionOptions } from '#terminal/connection-options.ts';
 import { verifyOption } from '#terminal/verify-option.ts';

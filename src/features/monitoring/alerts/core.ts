@@ -75,7 +75,7 @@ export const recordDelivery = defineCommand({
   },
 });
 
-export const webhooksCore: FeatureCore = {
+export const alertsCore: FeatureCore = {
   records: [webhooks, openAlerts],
   commands: [addWebhook, removeWebhook, recordDelivery],
 };

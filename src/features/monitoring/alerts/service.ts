@@ -42,7 +42,7 @@ const CHECK_MS = 2000;
 const BACKUPS_EVERY_CHECKS = 5;
 
 /** The master sends the alerts. Without a majority, the caretaker of each side does. */
-export function createWebhookService(ctx: FeatureContext, capacity: () => Promise<CapacityView>): FeatureService {
+export function createAlertService(ctx: FeatureContext, capacity: () => Promise<CapacityView>): FeatureService {
   const {
     driver: { peer },
     notices,

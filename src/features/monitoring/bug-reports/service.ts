@@ -25,7 +25,7 @@ export type Diagnostics = Static<typeof Diagnostics>;
 const checkDiagnostics = checker(Diagnostics);
 
 /** Serves each machine's part of `task-org doctor --bundle`. */
-export function createDiagnosticsService({ transport, dataDir }: FeatureContext): FeatureService {
+export function createBugReportService({ transport, dataDir }: FeatureContext): FeatureService {
   let api: ApiContext | undefined;
 
   async function describe(ctx: ApiContext): Promise<Diagnostics> {

@@ -30,7 +30,7 @@ export const viewOperations = (state: ClusterState): OperationView[] =>
     };
   });
 
-export const createOperationService = ({ driver }: FeatureContext): FeatureService => ({
+export const createLongOperationService = ({ driver }: FeatureContext): FeatureService => ({
   views: {
     problemFields: () => {
       const operations = viewOperations(driver.peer.state());

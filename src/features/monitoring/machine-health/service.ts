@@ -5,7 +5,7 @@ import { delayChecks } from './delay-checks.ts';
 import { reportStart } from './start-report.ts';
 
 /** What the peer observes about its own machine's clock, delays and reboots. */
-export function createMachineService(ctx: FeatureContext): FeatureService {
+export function createMachineHealthService(ctx: FeatureContext): FeatureService {
   const stopped = new AbortController();
   const report = reportStart(ctx);
   return {

@@ -10,7 +10,7 @@ import { terminalRoutes } from './terminals.ts';
 import { ClusterWatch } from './watch.ts';
 
 /** The page, and the routes that it needs besides the ordinary API. */
-export function createWebService(ownersOf: OwnersOf): FeatureService {
+export function createWebPageService(ownersOf: OwnersOf): FeatureService {
   let history: MemberHistory | undefined;
   const historyOf = (api: ApiContext): MemberHistory => (history ??= new MemberHistory(api, ownersOf));
   let watch: ClusterWatch | undefined;

@@ -11,7 +11,7 @@ import {
   isRecordOf,
   recordsOf,
   type TaskToRestore,
-} from '#features/restore.ts';
+} from '#features/restore-hooks.ts';
 import { secretRestore } from '#features/applications/secrets/restore.ts';
 import { privateKeyOf, sealKey } from './certificates/keys.ts';
 import { acmeUrlOf } from './core/certificate-plan.ts';

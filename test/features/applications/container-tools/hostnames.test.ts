@@ -3,7 +3,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { createCatalog } from '#core/state/catalog.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
-import { containersCore, slotHostname } from '#features/applications/container-tools/core.ts';
+import { containerToolsCore, slotHostname } from '#features/applications/container-tools/core.ts';
 import { hostnameKeeper } from '#features/applications/container-tools/hostname-keeper.ts';
 import { hostnameRestore } from '#features/applications/container-tools/restore.ts';
 import { encodeCbor } from '#model/cbor.ts';
@@ -14,7 +14,7 @@ import { SILENT_LOG } from '#ports/log.ts';
 import { assign, type Draft, init, START, submit } from '#test/core/state/fixtures.ts';
 
 function cluster(version: number, fields: Partial<TaskSpec> = {}) {
-  const state = createState(createCatalog([containersCore]));
+  const state = createState(createCatalog([containerToolsCore]));
   const run = (draft: Draft | Command) =>
     apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command).result;
   const upgrade = (to: number) => run({ type: 'setting.set', key: 'cluster.version', value: String(to) });

@@ -9,16 +9,16 @@ import {
   wantsTrial,
   windowAt,
 } from '#features/applications/git/core/link-state.ts';
-import { type Comparison, decide } from '#features/applications/git/core/verdict.ts';
+import { type Comparison, decide } from '#features/applications/git/core/decision.ts';
 import { viewLink, viewLinkInDetail } from '#features/applications/git/core/views.ts';
 import { gitProblems } from '#features/applications/git/core.ts';
 import { sealCredentials } from '#features/applications/git/credentials.ts';
 import { fetchStates, links, repositories } from '#features/applications/git/model.ts';
 import { gitRestore } from '#features/applications/git/restore.ts';
-import { verdictOnError, whyNotNow } from '#features/applications/git/service/deploy-stack.ts';
+import { resultOfError, whyNotNow } from '#features/applications/git/service/deploy-stack.ts';
 import { endedUpdates } from '#features/applications/stack-updates/model.ts';
 import { auditEntries } from '#features/cluster/api-access/core.ts';
-import { createKeyService } from '#features/cluster/key-rotation/service.ts';
+import { createKeyRotationService } from '#features/cluster/key-rotation/service.ts';
 import { judgeGit } from '#features/cluster/local-install/model.ts';
 import { planGuard } from '#features/data/export/restore-guard.ts';
 import { gitAlerts, updateAlerts } from '#features/monitoring/alerts/update-alerts.ts';
@@ -389,7 +389,7 @@ describe('an obstacle outside git', () => {
   }
   function failToCompare(h: Home, code: ErrorCode, stack = 'shop') {
     const link = some(links.get(h.state, stack));
-    const verdict = verdictOnError(h.api, stack, link, new TaskOrgError(code, 'no'));
+    const verdict = resultOfError(h.api, stack, link, new TaskOrgError(code, 'no'));
     h.accept('git.compared', { stack, stamp: link.stamp, revision: revisionOf(h.state, stack), ...verdict });
   }
 
@@ -889,7 +889,7 @@ test('rotate-keys lists a repository among the credentials to replace', async ()
   const peer = { state: () => ({ ...state, peers: new Map() }) };
   let show = async (): Promise<unknown> => undefined;
   const app = { get: (_path: string, _route: object, handler: typeof show) => (show = handler), post: () => {} };
-  createKeyService().routes?.(app as never, { driver: { peer }, clusterId: 'c1', dataKeys: KEYS } as never);
+  createKeyRotationService().routes?.(app as never, { driver: { peer }, clusterId: 'c1', dataKeys: KEYS } as never);
   expect(await show()).toMatchObject({ credentials: [{ kind: 'git', names: ['home'] }] });
 });
 

@@ -5,7 +5,7 @@ import { createState, dumpState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
 import { rolloutController } from '#features/applications/rolling-updates/core/controller.ts';
 import { oneOffCore } from '#features/applications/compose/core.ts';
-import { rolloutCore } from '#features/applications/rolling-updates/core.ts';
+import { rollingUpdatesCore } from '#features/applications/rolling-updates/core.ts';
 import type { Command } from '#model/commands.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import { logIndex, monoMs, taskId, wallMs } from '#model/ids.ts';
@@ -15,7 +15,7 @@ import { assign, type Draft, init, START, submit } from '#test/core/state/fixtur
 
 /** The task `app` on n1. Every command checks that the stored records match those in memory. */
 export function records(spec: Partial<TaskSpec>, version = 8) {
-  const state = createState(createCatalog([rolloutCore, oneOffCore]));
+  const state = createState(createCatalog([rollingUpdatesCore, oneOffCore]));
   const stored = new Map<string, unknown>();
   const run = (draft: Draft) => {
     const { puts, result } = apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command);

@@ -24,7 +24,7 @@ import { notRunning, rebootCost } from '#features/cluster/reboots/core/readiness
 import { viewExport } from '#features/data/export/view.ts';
 import { addWebhook } from '#features/monitoring/alerts/core.ts';
 import { Outbox } from '#features/monitoring/alerts/outbox.ts';
-import { createWebhookService } from '#features/monitoring/alerts/service.ts';
+import { createAlertService } from '#features/monitoring/alerts/service.ts';
 import { expiredRuns } from '#features/monitoring/logs/model.ts';
 import { OutageTracker } from '#features/monitoring/outages/core/tracker.ts';
 import { Sampler } from '#features/monitoring/telemetry/sampler.ts';
@@ -65,7 +65,7 @@ async function alerts({ ctx, run }: CopySite) {
   const update = vi.spyOn(Outbox.prototype, 'update').mockImplementation(async (all) => resolve(all));
   run(addWebhook.create(META, added({ url: 'http://127.0.0.1:1/' })));
   const api = { ...ctx, data: { looks: async () => new Map() }, log: { warn: resolve } };
-  const service = createWebhookService(api as never, async () => ({ shortfalls: [] }) as never);
+  const service = createAlertService(api as never, async () => ({ shortfalls: [] }) as never);
   onTestFinished(() => service.stop?.());
   await service.start?.(api as never);
   vi.advanceTimersToNextTimer();

@@ -6,7 +6,7 @@ import { createState, dumpState, restoreState } from '#core/state/snapshot.ts';
 import { applyEntry } from '#core/state/state.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { type DeployBody, reservedFiles, revisionsOf } from '#features/applications/compose/core.ts';
-import { revisionOf, rolloutCore } from '#features/applications/rolling-updates/core.ts';
+import { revisionOf, rollingUpdatesCore } from '#features/applications/rolling-updates/core.ts';
 import { targetOf } from '#features/applications/stack-updates/core/commands.ts';
 import { editedTasks } from '#features/applications/stack-updates/core/edits.ts';
 import { needsPolicy } from '#features/applications/stack-updates/core/lent-policies.ts';
@@ -141,7 +141,7 @@ export function editedShop(services: Services = SERVICES, version = 13) {
     if (latest().applied?.isRolling) work();
     else whileStopped(work);
   }
-  const controllers = [stackUpdatesCore, rolloutCore]
+  const controllers = [stackUpdatesCore, rollingUpdatesCore]
     .flatMap((one) => one.controllers ?? [])
     .map((one) => one.create());
   function tick() {

@@ -8,7 +8,7 @@ import { backupCore } from '#features/data/backup/core.ts';
 import { composeCore } from '#features/applications/compose/core.ts';
 import { upstreamsOf } from '#features/network/https-domains/core.ts';
 import { serviceDirectory } from '#features/network/service-network/core.ts';
-import { rolloutCore } from '#features/applications/rolling-updates/core.ts';
+import { rollingUpdatesCore } from '#features/applications/rolling-updates/core.ts';
 import { targetOf } from '#features/applications/stack-updates/core/commands.ts';
 import { stackVersion } from '#features/applications/stack-updates/core/plan.ts';
 import { stackUpdatesCore } from '#features/applications/stack-updates/core.ts';
@@ -35,7 +35,7 @@ export const APP = { ports: [PORT], dependsOn: [{ task: 'db' }] };
 
 /** The stack `shop` on n1, whose machine reports what the test says. */
 export function shop(services: Record<string, object> = { db: DB, app: APP }, version = 11) {
-  const state = createState(createCatalog([backupCore, composeCore, rolloutCore, stackUpdatesCore]));
+  const state = createState(createCatalog([backupCore, composeCore, rollingUpdatesCore, stackUpdatesCore]));
   const names = Object.keys(services);
   const facts = new Map();
   let [now, backups] = [0, 0];
@@ -82,7 +82,7 @@ export function shop(services: Record<string, object> = { db: DB, app: APP }, ve
     wall: START + now,
   });
   const newMaster = () =>
-    [stackUpdatesCore, rolloutCore].flatMap(({ controllers = [] }) => controllers).map((one) => one.create());
+    [stackUpdatesCore, rollingUpdatesCore].flatMap(({ controllers = [] }) => controllers).map((one) => one.create());
   let controllers = newMaster();
   const wait = (seconds: number) => {
     for (let i = 0; i < seconds; i++, now += 1000)

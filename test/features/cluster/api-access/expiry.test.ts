@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { accessCore, apiTokens, createToken } from '#features/cluster/api-access/core.ts';
+import { apiAccessCore, apiTokens, createToken } from '#features/cluster/api-access/core.ts';
 import { ACCESS_LIMITS } from '#features/cluster/api-access/model.ts';
 import { monoMs, wallMs } from '#model/ids.ts';
 import { HOUR, START } from '#test/core/state/fixtures.ts';
@@ -10,7 +10,7 @@ const DAY = 24 * HOUR;
 /** A token, a session and an invitation that expire in 30 days, and a master that has run for an hour. */
 function cluster(version = 13) {
   const bed = new Bed([1, 1], {}, version);
-  const step = accessCore.controllers?.[0]?.create();
+  const step = apiAccessCore.controllers?.[0]?.create();
   let count = 0;
   const issue = (name: string, kind: 'token' | 'session') => {
     const [id, createdAt] = [`${++count}`.padStart(16, '0'), START + bed.now + bed.clockErrorMs];

@@ -9,7 +9,7 @@ import {
   setMachine,
   startUpgrade,
   storeFile,
-  upgradeCore,
+  peerUpgradesCore,
   upgradeFiles,
   upgradeMachines,
 } from '#features/cluster/peer-upgrades/core.ts';
@@ -47,7 +47,7 @@ class Site extends Bed {
 
   /** Runs the controller, and returns the machines whose turn it is. */
   step(): string[] {
-    const [controller] = upgradeCore.controllers ?? [];
+    const [controller] = peerUpgradesCore.controllers ?? [];
     const context = { ...this.context, self: nodeId('n1') };
     if (controller?.isActive(this.state))
       for (const command of controller.create()(context, monoMs(this.now)).commands ?? []) this.run(command);

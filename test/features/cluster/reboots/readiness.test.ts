@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { imagesMissingElsewhere, rebootCost } from '#features/cluster/reboots/core/readiness.ts';
 import { absences, setMachine, startReboot } from '#features/cluster/reboots/core/records.ts';
-import { upgradeCore, setMachine as setUpgrading, startUpgrade } from '#features/cluster/peer-upgrades/core.ts';
+import { peerUpgradesCore, setMachine as setUpgrading, startUpgrade } from '#features/cluster/peer-upgrades/core.ts';
 import type { NodeFacts, ReplicaFact } from '#model/facts.ts';
 import { type NodeId, nodeId } from '#model/ids.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
@@ -89,5 +89,5 @@ test.each([
     upgrade: () => bed.command(setUpgrading, { ...upgrade, from: 'waiting', state: 'preparing' }).ok,
   };
   expect([take[first](), take[first === 'reboot' ? 'upgrade' : 'reboot']()]).toEqual([true, false]);
-  expect(upgradeCore.controllers?.[0]?.create()(bed.context, 0 as never).commands ?? []).toEqual([]);
+  expect(peerUpgradesCore.controllers?.[0]?.create()(bed.context, 0 as never).commands ?? []).toEqual([]);
 });

@@ -15,7 +15,7 @@ import {
   submitRun,
 } from '#features/compute/code-runs/core/commands.ts';
 import { dispatch, expiredRuns } from '#features/compute/code-runs/core/dispatch.ts';
-import { codeCore } from '#features/compute/code-runs/core.ts';
+import { codeRunsCore } from '#features/compute/code-runs/core.ts';
 import { CODE_LIMITS, MIB } from '#features/compute/code-runs/model.ts';
 import { toSpec } from '#features/compute/code-runs/schemas.ts';
 import { searchRuns, viewExecutors } from '#features/compute/code-runs/views.ts';
@@ -26,7 +26,7 @@ const node = 'a' as NodeId;
 const NO_FILES = { files: [], holders: [] };
 
 function queue() {
-  const state = createState(createCatalog([codeCore]));
+  const state = createState(createCatalog([codeRunsCore]));
   state.peers.set(node, { nodeId: node, name: 'a', availability: 'active' } as PeerRecord);
   let index = 0;
   const change = (): Change => ({

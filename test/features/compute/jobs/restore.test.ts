@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { schedules } from '#features/compute/jobs/core.ts';
 import { parseJobDocument } from '#features/compute/jobs/document.ts';
 import { scheduleRestore } from '#features/compute/jobs/restore.ts';
-import { recordsOf } from '#features/restore.ts';
+import { recordsOf } from '#features/restore-hooks.ts';
 import { encodeCbor } from '#model/cbor.ts';
 
 const ROOTS = ['a', 'b'].map((letter) => `bafkrei${letter.repeat(52)}`);

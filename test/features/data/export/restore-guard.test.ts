@@ -9,7 +9,7 @@ import { aboutOf, decodeManifest, type Manifest, sealManifest } from '#features/
 import { planGuard, type RestoreMode } from '#features/data/export/restore-guard.ts';
 import { serviceDirectory, WITHHELD_VERSION, withheld } from '#features/network/service-network/core.ts';
 import { addressFault } from '#features/network/service-network/views.ts';
-import type { FeatureRestore } from '#features/restore.ts';
+import type { FeatureRestore } from '#features/restore-hooks.ts';
 import { decodeCbor, encodeCbor } from '#model/cbor.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { nodeId, wallMs } from '#model/ids.ts';

@@ -3,8 +3,8 @@ import { liveRoots } from '#core/backup/repair.ts';
 import { createCatalog } from '#core/state/catalog.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
-import { mountsCore } from '#features/data/project-volumes/core.ts';
-import { rolloutCore } from '#features/applications/rolling-updates/core.ts';
+import { projectVolumesCore } from '#features/data/project-volumes/core.ts';
+import { rollingUpdatesCore } from '#features/applications/rolling-updates/core.ts';
 import { rollBack } from '#features/applications/rolling-updates/rollback.ts';
 import { secretsCore } from '#features/applications/secrets/core.ts';
 import { hasSecret, SECRET_LIMITS, SECRET_TABLES } from '#features/applications/secrets/model.ts';
@@ -18,7 +18,7 @@ import { hiddenVolumeWarnings } from '#services/api/volume-warnings.ts';
 import { type Draft, init, rootOf, START, submit, taken, update } from '#test/core/state/fixtures.ts';
 
 function records(spec: Partial<TaskSpec>) {
-  const state = createState(createCatalog([rolloutCore, mountsCore, secretsCore]));
+  const state = createState(createCatalog([rollingUpdatesCore, projectVolumesCore, secretsCore]));
   const run = (draft: Draft) =>
     apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command).result;
   const founding = init as Extract<Draft, { type: 'cluster.init' }>;

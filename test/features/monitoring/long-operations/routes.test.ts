@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { importRoutes } from '#features/data/export/import-routes.ts';
-import { createOperationService } from '#features/monitoring/long-operations/service.ts';
+import { createLongOperationService } from '#features/monitoring/long-operations/service.ts';
 import { startReboot } from '#features/cluster/reboots/core/records.ts';
 import { beginUpdate } from '#features/applications/stack-updates/core/commands.ts';
 import { metaOf } from '#services/api/context.ts';
@@ -19,7 +19,7 @@ async function site(version = 12) {
   const { ctx, run, task } = await recordsApi(version);
   run(submit('db', { runtime: 'docker', image: 'db', stack: 'shop', service: 'db', ...DB }));
   run(assign('db', 0, (task('db').slots[0]?.generation.g ?? 0) + 1, 'n1'));
-  const app = await createApi(ctx, [createOperationService(ctx as never), { routes: importRoutes as never }]);
+  const app = await createApi(ctx, [createLongOperationService(ctx as never), { routes: importRoutes as never }]);
   onTestFinished(() => app.close());
   const call = async (method: 'GET' | 'POST' | 'PUT' | 'DELETE', path: string, payload?: object) =>
     (await app.inject({ method, url: `/v1${path}`, ...(payload && { payload }) })).json();

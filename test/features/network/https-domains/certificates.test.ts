@@ -22,7 +22,7 @@ import { setManagedTask, managedSpec, proxyDocument } from '#features/network/ht
 import { DEFAULT_IMAGE, PROXY_TASK, settingsOf } from '#features/network/https-domains/model.ts';
 import { domainRestore } from '#features/network/https-domains/restore.ts';
 import type { ExportView } from '#features/data/export/view.ts';
-import type { TaskToRestore } from '#features/restore.ts';
+import type { TaskToRestore } from '#features/restore-hooks.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { metaOf } from '#services/api/context.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';

@@ -4,7 +4,7 @@ import { bindingOf, providerVariables } from '#features/network/https-domains/ce
 import { type DomainSettings, settingsOf } from '#features/network/https-domains/model.ts';
 import { domainRestore } from '#features/network/https-domains/restore.ts';
 import type { ExportView } from '#features/data/export/view.ts';
-import type { TaskToRestore } from '#features/restore.ts';
+import type { TaskToRestore } from '#features/restore-hooks.ts';
 import { secretRestore } from '#features/applications/secrets/restore.ts';
 import { type CertificateCluster, certificateCluster } from './certificate-fixtures.ts';
 

@@ -6,7 +6,7 @@ const STEADY_MS = 2000;
 /** Services often exit a few times while their database starts. */
 const MAX_RESTARTS = 5;
 
-export type Verdict = { readonly kind: 'up' } | { readonly kind: 'waiting' | 'failed'; readonly reason: string };
+export type StartStatus = { readonly kind: 'up' } | { readonly kind: 'waiting' | 'failed'; readonly reason: string };
 
 export function describeState({ name, service, state, slots, error }: ServiceView): string {
   const states = slots.map((slot) =>
@@ -16,7 +16,7 @@ export function describeState({ name, service, state, slots, error }: ServiceVie
 }
 
 /** Whether the services of an adopted stack have come up. */
-export function judgeStart(expected: AdoptMove['tasks'], tasks: readonly ServiceView[], nowMs: number): Verdict {
+export function judgeStart(expected: AdoptMove['tasks'], tasks: readonly ServiceView[], nowMs: number): StartStatus {
   let waiting: string | undefined;
   for (const { name, mustBeHealthy } of expected) {
     const task = tasks.find((one) => one.name === name);

@@ -78,11 +78,11 @@ async function awaitServices(
       if (shown.get(task.name) !== line) ctx.say(line);
       shown.set(task.name, line);
     }
-    const verdict = judgeStart(move.tasks, tasks, Date.now());
-    if (verdict.kind === 'up') return undefined;
-    if (verdict.kind === 'failed') return verdict.reason;
+    const status = judgeStart(move.tasks, tasks, Date.now());
+    if (status.kind === 'up') return undefined;
+    if (status.kind === 'failed') return status.reason;
     if (giveUp?.aborted) return 'the command was interrupted';
-    if (performance.now() > deadline) return `after ${move.timeoutMs / 1000} s, ${verdict.reason}`;
+    if (performance.now() > deadline) return `after ${move.timeoutMs / 1000} s, ${status.reason}`;
   }
 }
 

@@ -25,7 +25,7 @@ import {
   isSeedOf,
 } from '#features/data/project-volumes/client.ts';
 import { isAdoptedSeed } from '#features/data/project-volumes/document.ts';
-import type { MountService } from '#features/data/project-volumes/service.ts';
+import type { ProjectVolumeService } from '#features/data/project-volumes/service.ts';
 import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { ChangeList, OriginalsList } from '../schemas.ts';
@@ -45,7 +45,7 @@ const WAIT_MS = 2000;
 const EDIT_GRACE_MS = 60_000;
 const LIMITS = { quickEntries: 2000, listed: 1000, copiedIn: 1000 };
 
-export interface WatchDeps extends BudgetContext, Pick<MountService, 'seedManifest'> {
+export interface WatchDeps extends BudgetContext, Pick<ProjectVolumeService, 'seedManifest'> {
   readonly dataDir: string;
   readonly self: NodeId;
   state(): ClusterState;

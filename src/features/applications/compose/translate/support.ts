@@ -7,13 +7,13 @@ import { SAME_MEANING } from './service.ts';
 
 // No key is ignored silently: one that is not listed here gets a warning.
 
-type Verdict = { readonly level: 'warn' | 'error'; readonly message: string };
+type SupportIssue = { readonly level: 'warn' | 'error'; readonly message: string };
 /** True: it works. In a map, `*` stands for any name; a list is judged item by item. */
-type Rule = true | ((value: unknown) => Verdict | undefined) | { readonly [key: string]: Rule };
+type Rule = true | ((value: unknown) => SupportIssue | undefined) | { readonly [key: string]: Rule };
 
 const works = (keys: string): Record<string, Rule> => Object.fromEntries(keys.split(/\s+/).map((key) => [key, true]));
 const unless =
-  (level: Verdict['level']) =>
+  (level: SupportIssue['level']) =>
   (message: string, ...harmless: readonly unknown[]): Rule =>
   (value) =>
     harmless.includes(value) ? undefined : { level, message };
@@ -117,8 +117,8 @@ function checkKeys(value: unknown, rules: Rule, diagnostics: Diagnostics): void 
     for (const [key, item] of Object.entries(parent)) {
       if (key.startsWith('x-') || (isUnset(item) && key !== 'create_host_path')) continue;
       const rule = rules['*'] ?? rules[key] ?? warn(IGNORED);
-      const verdict = typeof rule === 'function' ? rule(item) : undefined;
-      if (verdict) diagnostics[verdict.level](diagnostics.locate(parent, key), verdict.message);
+      const issue = typeof rule === 'function' ? rule(item) : undefined;
+      if (issue) diagnostics[issue.level](diagnostics.locate(parent, key), issue.message);
       else checkKeys(item, rule, diagnostics);
     }
 }

@@ -59,7 +59,7 @@ export function windowAt(window: NonNullable<Policy['window']>, now: number) {
 export const approvalDigest = ({ latest, questions = [] }: Link): string => digestOf([latest.digest, questions]);
 
 /** The link without the result of its last comparison. */
-export function withoutVerdict({
+export function withoutComparison({
   questions: _,
   difference: _difference,
   comparedRevision: _revision,
@@ -71,8 +71,8 @@ export function withoutVerdict({
 /** The link after its latest inputs have changed. */
 export function followLatest(link: Link): Link {
   return link.failed.includes(link.latest.digest)
-    ? { ...withoutVerdict(link), state: 'failed', reason: 'the same files have failed or were rolled back before' }
-    : { ...withoutVerdict(link), state: 'pending', reason: '' };
+    ? { ...withoutComparison(link), state: 'failed', reason: 'the same files have failed or were rolled back before' }
+    : { ...withoutComparison(link), state: 'pending', reason: '' };
 }
 
 /** The link after a try that has failed for a reason outside git. */

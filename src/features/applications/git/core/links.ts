@@ -28,7 +28,7 @@ import {
   Link,
   links,
   Policy,
-  VERDICT,
+  COMPARISON_FIELDS,
 } from '../model.ts';
 import {
   approvalDigest,
@@ -38,7 +38,7 @@ import {
   saveLink,
   WITHOUT_TRIAL,
   withoutRetry,
-  withoutVerdict,
+  withoutComparison,
   withRetry,
 } from './link-state.ts';
 
@@ -55,29 +55,29 @@ function withLink(change: Change, target: { stack: string; stamp?: number }, run
 
 /** The link once the stack runs `deployed`. */
 function withDeployed(before: Link, deployed: Deployed): Link {
-  const { approval: _, ...link } = withoutVerdict(before);
+  const { approval: _, ...link } = withoutComparison(before);
   const failed = link.failed.filter((digest) => digest !== deployed.digest);
   return { ...link, deployed, failed, state: 'deployed', reason: '', isClaimed: true };
 }
 
 /** Records the result of a comparison that deploys nothing. Without `revision`, the comparison is repeated. */
-export const recordVerdict = defineCommand({
+export const recordComparison = defineCommand({
   name: 'git.compared',
   since,
   leaderOnly: true,
   schema: Closed({
     ...Target,
-    ...VERDICT,
+    ...COMPARISON_FIELDS,
     revision: Type.Optional(Whole()),
     deployed: Type.Optional(Deployed),
     /** The stack waits for an obstacle whose end only another try can detect. Since version 14. */
     isRetried: Type.Optional(Type.Literal(true)),
   }),
-  apply: (change, { stack, stamp, revision, deployed, isRetried, ...verdict }) =>
+  apply: (change, { stack, stamp, revision, deployed, isRetried, ...result }) =>
     withLink(change, { stack, stamp }, (link) => {
-      const compared = deployed ? withDeployed(link, deployed) : withoutVerdict(link);
-      const next = isRetried ? withRetry(compared, verdict.reason, change.at) : withoutRetry(compared);
-      saveLink(change, stack, { ...next, ...verdict, ...(revision !== undefined && { comparedRevision: revision }) });
+      const compared = deployed ? withDeployed(link, deployed) : withoutComparison(link);
+      const next = isRetried ? withRetry(compared, result.reason, change.at) : withoutRetry(compared);
+      saveLink(change, stack, { ...next, ...result, ...(revision !== undefined && { comparedRevision: revision }) });
       return OK;
     }),
 });
@@ -100,7 +100,7 @@ export const deployCommit = defineCommand({
   schema: Closed({
     ...Target,
     after: Deployed,
-    notes: VERDICT.notes,
+    notes: COMPARISON_FIELDS.notes,
     deployment: DeployBody,
     /** Absent if a person has agreed to a deployment that no update can undo. */
     update: Type.Optional(Closed({ request: UpdateRequest, windowEnd: Type.Optional(Whole()) })),
@@ -121,7 +121,7 @@ export const deployCommit = defineCommand({
         stack,
         attempt && begun.edit?.id === deployment.id
           ? {
-              ...withoutVerdict(link),
+              ...withoutComparison(link),
               ...(link.attempt && { earlierAttempt: link.attempt }),
               attempt,
               isClaimed: true,
@@ -149,7 +149,7 @@ export const approve = defineCommand({
         return refused('refused', `its latest commit is ${link.state === 'deployed' ? 'deployed' : 'being deployed'}`);
       const answered = [...new Set([...(link.approval?.answered ?? []), ...(link.questions ?? []).map(digestOf)])];
       saveLink(change, stack, {
-        ...withoutVerdict(link),
+        ...withoutComparison(link),
         ...{ state: 'pending', reason: '', failed: link.failed.filter((one) => one !== link.latest.digest) },
         approval: { ...link.approval, ...choices, by, answered: answered.slice(-2 * GIT_LIMITS.questions) },
       });
@@ -202,7 +202,7 @@ function followUpdate(change: Change, stack: string, link: Link, update: Update)
     const undone = link.deployed && link.deployed.digest !== after.digest ? [after.digest] : [];
     const failed = [...new Set([...link.failed, ...undone])].slice(-GIT_LIMITS.failedDigests);
     if (link.state !== 'deploying')
-      saveLink(change, stack, { ...withoutVerdict(link), attempt, failed, state: 'deploying' });
+      saveLink(change, stack, { ...withoutComparison(link), attempt, failed, state: 'deploying' });
     return;
   }
   if (link.state !== 'deploying') return;

@@ -1,6 +1,6 @@
 import type { ErrorCode } from '#model/errors.ts';
 import type { DeployRequest } from '#features/applications/compose/schemas.ts';
-import type { Comparison } from '../core/verdict.ts';
+import type { Comparison } from '../core/decision.ts';
 import type { Choices, Deployed, Environment, FoundStack } from '../model.ts';
 
 // What the master's agent asks of its runner process, one request at a time.

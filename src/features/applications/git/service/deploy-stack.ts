@@ -11,8 +11,8 @@ import { whyWaiting } from '#features/applications/stack-updates/service.ts';
 import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { hasServices, policyOf, revisionOf, wantsTrial, windowAt } from '../core/link-state.ts';
-import { deployCommit, recordVerdict } from '../core/links.ts';
-import { decide } from '../core/verdict.ts';
+import { deployCommit, recordComparison } from '../core/links.ts';
+import { decide } from '../core/decision.ts';
 import { sealDifference } from '../credentials.ts';
 import { describeError, mayPass } from '../errors.ts';
 import { DELIVERY_VERSION, fitted, type Link } from '../model.ts';
@@ -37,7 +37,7 @@ export interface Round extends Dependencies {
 }
 
 type Found = Answers['compare'];
-type Verdict = Omit<Parameters<typeof recordVerdict.create>[1], 'stack' | 'stamp'>;
+type ComparisonResult = Omit<Parameters<typeof recordComparison.create>[1], 'stack' | 'stamp'>;
 
 export const knownStack = (stack: string, { path, sharedName, deployed, attempt }: Link): KnownStack => ({
   stack,
@@ -104,14 +104,14 @@ function updateOf({ api }: Round, link: Link) {
   return { request, ...(windowEnd !== undefined && { windowEnd }) };
 }
 
-/** The verdict on an obstacle outside git. Peers of earlier releases cannot store a retry. */
-const obstructed = ({ driver }: ApiContext, reason: string): Verdict =>
+/** The result for an obstacle outside git. Peers of earlier releases cannot store a retry. */
+const obstructed = ({ driver }: ApiContext, reason: string): ComparisonResult =>
   clusterSupports(driver.peer.state(), RETRIES_VERSION)
     ? { state: 'waiting', reason, isRetried: true }
     : { state: 'invalid', reason };
 
 /** Only a mistake in the commit's files is final. Whatever else the cluster refuses depends on its state, which may change. */
-export function verdictOnError(api: ApiContext, stack: string, link: Link, error: unknown): Verdict {
+export function resultOfError(api: ApiContext, stack: string, link: Link, error: unknown): ComparisonResult {
   const reason = fitted(describeError(error));
   if (mayPass(error)) return link.retry ? obstructed(api, reason) : { state: 'pending', reason };
   if (hasCode(error, 'invalid_input', 'too_large')) return { state: 'invalid', reason };
@@ -120,8 +120,8 @@ export function verdictOnError(api: ApiContext, stack: string, link: Link, error
   return busy === undefined ? obstructed(api, reason) : { state: 'waiting', reason: fitted(busy) };
 }
 
-/** Returns the verdict to record, or undefined if the deployment has recorded one. */
-async function carryOut(round: Round, stack: string, link: Link): Promise<Verdict | undefined> {
+/** Returns the result to record, or undefined if the deployment has recorded one. */
+async function carryOut(round: Round, stack: string, link: Link): Promise<ComparisonResult | undefined> {
   const { api, runner, source } = round;
   const { state } = api.driver.peer;
   const basis = presentRevision(state(), stack);
@@ -138,15 +138,16 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Verdic
   const [after, { notes }] = [{ ...found.after, commit: link.latest.commit }, found];
   const privilege = found.changesTasks ? await privilegeOf(round, stack, link, found, basis) : undefined;
   const underDocker = hasServices(state(), stack) ? [] : await round.findUnderDocker(stack);
-  const verdict = decide(state(), stack, link, { ...found, privilege, underDocker });
+  const decision = decide(state(), stack, link, { ...found, privilege, underDocker });
   const difference = sealDifference(api.dataKeys, stack, found.difference);
-  if (verdict.action === 'keep')
-    return verdict.state === 'failed'
+  if (decision.action === 'keep')
+    return decision.state === 'failed'
       ? { state: 'failed', reason: link.reason || 'its update is paused', difference }
       : { state: 'deployed', reason: '' };
-  if (verdict.action === 'refuse') return obstructed(api, fitted(verdict.reason));
-  if (verdict.action === 'hold') return { state: 'held', reason: '', questions: verdict.questions, difference, notes };
-  const obstacle = verdict.action === 'deploy' ? whyNotNow(api, stack, link) : undefined;
+  if (decision.action === 'refuse') return obstructed(api, fitted(decision.reason));
+  if (decision.action === 'hold')
+    return { state: 'held', reason: '', questions: decision.questions, difference, notes };
+  const obstacle = decision.action === 'deploy' ? whyNotNow(api, stack, link) : undefined;
   if (obstacle !== undefined) return { state: 'waiting', reason: fitted(obstacle), difference, notes };
   await runner.ask('upload', {});
   const update = found.irreversible === undefined ? updateOf(round, link) : undefined;
@@ -171,17 +172,17 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Verdic
 export async function deployStack(round: Round, stack: string, link: Link): Promise<boolean> {
   const { api, signal } = round;
   const revision = revisionOf(api.driver.peer.state(), stack);
-  const verdict = await carryOut(round, stack, link).catch((error: unknown): Verdict => {
+  const result = await carryOut(round, stack, link).catch((error: unknown): ComparisonResult => {
     signal.throwIfAborted();
     if (mayPass(error))
       api.log.warn({ stack, reason: describeError(error) }, 'a stack will be compared with git again');
-    return verdictOnError(api, stack, link, error);
+    return resultOfError(api, stack, link, error);
   });
-  if (verdict === undefined) return true;
-  const isFinal = verdict.state !== 'pending';
+  if (result === undefined) return true;
+  const isFinal = result.state !== 'pending';
   // A stack that is held, for example, stays so while it cannot be compared.
-  if (!isFinal && (link.state !== 'pending' || link.reason === verdict.reason)) return false;
-  const body = { stack, stamp: link.stamp, ...verdict, ...(isFinal && { revision }) };
-  await commitAndApply(api, `stack ${stack}`, recordVerdict.create(metaOf(api), body));
+  if (!isFinal && (link.state !== 'pending' || link.reason === result.reason)) return false;
+  const body = { stack, stamp: link.stamp, ...result, ...(isFinal && { revision }) };
+  await commitAndApply(api, `stack ${stack}`, recordComparison.create(metaOf(api), body));
   return isFinal;
 }

@@ -59,12 +59,12 @@ const hasRun = (fact: ReplicaFact): boolean => fact.startedAt !== null || fact.r
 const isObservable = (view: View, slot: number): boolean =>
   liveMachine(view, slot) !== undefined || 'exitCode' in (view.task.slots[slot]?.state ?? {});
 
-type Verdict = 'passed' | 'waiting' | { readonly failure: string };
+type UpdateCheck = 'passed' | 'waiting' | { readonly failure: string };
 
-function judgeReplica(view: View, slot: number): Verdict {
+function judgeReplica(view: View, slot: number): UpdateCheck {
   const { task, rollout, policy, elapsed } = view;
   const state = task.slots[slot]?.state;
-  const failure = (why: string): Verdict => ({ failure: `replica ${slot}: ${why}` });
+  const failure = (why: string): UpdateCheck => ({ failure: `replica ${slot}: ${why}` });
   if (state === undefined || state.kind === 'finished') return 'passed';
   if (state.kind === 'failed') return failure(state.error || `exited with code ${state.exitCode}`);
   const fact = ofNewVersion(view, factOf(view, slot));
@@ -94,7 +94,7 @@ function judgeReplica(view: View, slot: number): Verdict {
 }
 
 /** One success is enough: a replica whose machine cannot get the image moves to another. */
-function judgeImage(view: View): Verdict {
+function judgeImage(view: View): UpdateCheck {
   const { fetched } = view.rollout;
   if (fetched === undefined) return 'passed';
   const machines = heldSlots(view.task).flatMap((slot) => liveMachine(view, slot) ?? []);
@@ -103,7 +103,7 @@ function judgeImage(view: View): Verdict {
 }
 
 /** Tasks that are updated together go in their start order, and not at all after a failure. The timeout breaks a cycle. */
-function judgeDependencies({ ctx, task, rollout, policy, elapsed, resetTimer }: View): Verdict[] {
+function judgeDependencies({ ctx, task, rollout, policy, elapsed, resetTimer }: View): UpdateCheck[] {
   const { state } = ctx;
   if (rollout.batch.length > 0 || task.update?.status !== 'updating') return [];
   const updatedAt = historyOf(state, task).at(-1)?.at;
@@ -161,14 +161,14 @@ function nextStep(view: View): Step | undefined {
   const news = isAtRisk ? observe(view) : undefined;
   if (news !== undefined) return news;
   const watched = [...rollout.batch, ...rollout.passed.filter((slot) => isObservable(view, slot))];
-  const verdicts = [judgeImage(view), ...judgeDependencies(view), ...watched.map((slot) => judgeReplica(view, slot))];
-  const failed = verdicts.find((verdict) => typeof verdict === 'object');
+  const checks = [judgeImage(view), ...judgeDependencies(view), ...watched.map((slot) => judgeReplica(view, slot))];
+  const failed = checks.find((check) => typeof check === 'object');
   if (failed && policy.failureAction !== 'continue') {
     const reason = failed.failure.slice(0, MAX_MESSAGE);
     return isAtRisk ? failWithEvidence(view, reason) : { action: 'fail', reason };
   }
   const draining = heldSlots(task).filter((slot) => task.rollout?.draining.includes(slot));
-  if (verdicts.includes('waiting')) return undefined;
+  if (checks.includes('waiting')) return undefined;
   if (draining.length === 0) return nextBatch(view);
   return view.elapsed('drain') >= policy.drainMs ? { action: 'replace', slots: draining } : undefined;
 }

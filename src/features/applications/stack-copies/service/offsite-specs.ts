@@ -9,7 +9,7 @@ import { hasSecret, SECRET_TABLES } from '#features/applications/secrets/model.t
 import { decrypt, openEnv, sealEnv } from '#features/applications/secrets/restore.ts';
 import { secretValue } from '#features/applications/secrets/service.ts';
 import type { StoredStack } from '#features/data/offsite/service.ts';
-import { recordsOf } from '#features/restore.ts';
+import { recordsOf } from '#features/restore-hooks.ts';
 import type { Definition } from './specs-at.ts';
 
 // Takes a stack's specs, image versions and secrets from an off-site snapshot, which may be another cluster's.

@@ -15,7 +15,7 @@ const RUNTIME_DOWN_MS = 10_000;
 /** How long a start may keep failing for a reason that could pass. */
 const START_RETRY_MS = 30_000;
 
-type Verdict = Omit<Parameters<typeof abortJob.create>[1], 'job'>;
+type JobAbort = Omit<Parameters<typeof abortJob.create>[1], 'job'>;
 
 /** When this leader first saw each condition of a task. */
 interface Seen {
@@ -38,7 +38,7 @@ export function replicaOf(
 }
 
 /** One faulty machine must not fail the whole queue, so others are tried first. */
-function startFailed(ctx: ControllerContext, job: JobRecord, node: NodeId, reason: string): Verdict {
+function startFailed(ctx: ControllerContext, job: JobRecord, node: NodeId, reason: string): JobAbort {
   const avoid = [...job.avoid, node];
   const hasAlternative =
     avoid.length < JOB_LIMITS.startMachines &&
@@ -46,7 +46,13 @@ function startFailed(ctx: ControllerContext, job: JobRecord, node: NodeId, reaso
   return hasAlternative ? { outcome: 'requeued', reason, avoid } : { outcome: 'failed', reason };
 }
 
-function checkTask(ctx: ControllerContext, job: JobRecord, run: TaskRun, seen: Seen, now: MonoMs): Verdict | undefined {
+function checkTask(
+  ctx: ControllerContext,
+  job: JobRecord,
+  run: TaskRun,
+  seen: Seen,
+  now: MonoMs,
+): JobAbort | undefined {
   const spec = ctx.state.tasks.get(run.id)?.spec;
   if (spec === undefined || run.state !== 'running') return undefined;
   const peer = ctx.state.peers.get(run.node);
@@ -82,12 +88,12 @@ export const watchdog: LeaderController = {
   create: () => {
     const sightings = new WeakMap<TaskRun, Seen>();
     let wakeAt = monoMs(0);
-    function check(ctx: ControllerContext, job: JobRecord, now: MonoMs): Verdict | undefined {
+    function check(ctx: ControllerContext, job: JobRecord, now: MonoMs): JobAbort | undefined {
       for (const run of job.runs) {
         const seen = sightings.get(run) ?? {};
         sightings.set(run, seen);
-        const verdict = checkTask(ctx, job, run, seen, now);
-        if (verdict) return { ...verdict, reason: verdict.reason.slice(0, JOB_LIMITS.reasonChars) };
+        const abort = checkTask(ctx, job, run, seen, now);
+        if (abort) return { ...abort, reason: abort.reason.slice(0, JOB_LIMITS.reasonChars) };
       }
       return undefined;
     }
@@ -95,8 +101,8 @@ export const watchdog: LeaderController = {
       if (now < wakeAt) return { wakeAt };
       wakeAt = monoMs(now + CHECK_EVERY_MS);
       const commands = [...indexOf(ctx.state).running.values()].flatMap((job) => {
-        const verdict = check(ctx, job, now);
-        return verdict ? abortJob.create({ by: ctx.self, at: ctx.wall }, { job: versionOf(job), ...verdict }) : [];
+        const abort = check(ctx, job, now);
+        return abort ? abortJob.create({ by: ctx.self, at: ctx.wall }, { job: versionOf(job), ...abort }) : [];
       });
       return { commands: commands.slice(0, ABORTS_PER_CHECK), wakeAt };
     };

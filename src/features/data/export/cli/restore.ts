@@ -4,7 +4,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { bytes, note, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
-import type { FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestores } from '#features/restore-hooks.ts';
 import type { Restored } from '../restore-export.ts';
 import { throughElections } from '../restore-retry.ts';
 import type { OpenTarget, Source } from '../source.ts';

@@ -5,7 +5,7 @@ import { clientAction, examples } from '#terminal/command.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { addSourceOptions, type SourceFlags } from '#features/data/export/cli.ts';
 import type { Source } from '#features/data/export/client.ts';
-import type { FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestores } from '#features/restore-hooks.ts';
 import type { TaskPath } from '../restore/paths.ts';
 import type { TasksRequest } from '../restore/tasks.ts';
 

@@ -10,7 +10,7 @@ import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { verifyPresent } from '#terminal/verify-option.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '#features/data/export/client.ts';
-import type { FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { type Plan, planRestore, selectStack, selectTasks, setsOf } from './plan.ts';
 import type { SwitchRequest } from './schemas.ts';

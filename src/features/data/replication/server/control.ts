@@ -65,7 +65,7 @@ export interface DamageView {
 }
 
 /** `damage`: why this machine's copy must not be used. */
-export interface Verdict {
+export interface CopyIntegrity {
   readonly damage?: string;
 }
 
@@ -103,11 +103,11 @@ export interface ServerCalls {
     request: object,
   ): Promise<{ readonly build: string; readonly pid: number; readonly mounts: readonly MountView[] }>;
   /** Resolves when the volume is mounted and every member has been compared or dropped, or the copy is found damaged. */
-  open(request: OpenRequest): Promise<Verdict>;
+  open(request: OpenRequest): Promise<CopyIntegrity>;
   /** Checks a copy that nobody has open: its files, and with `readsAll` its blocks too. It must have reached `checkpoint`. */
   inspect(
     request: Omit<Grant, 'term'> & { readonly checkpoint: number; readonly readsAll?: boolean },
-  ): Promise<Verdict & { readonly isInUse?: true }>;
+  ): Promise<CopyIntegrity & { readonly isInUse?: true }>;
   /** Reads a copy's latest writes into the page cache, until it is written to or opened. */
   prefetch(request: { readonly id: string }): Promise<void>;
   update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import type { DataSetId } from '#model/backups.ts';
 import { type CopyHeader, EMPTY_HEADER, FIRST_HEADER, isPromotable } from '../core/copy.ts';
 import type { Range } from '../core/messages.ts';
-import type { OpenRequest, ServerCalls, Verdict } from './control.ts';
+import type { OpenRequest, ServerCalls, CopyIntegrity } from './control.ts';
 import { areIntact, hasDamageIn, resetCopy } from './copy-checks.ts';
 import { CopyFiles, type CopyMemory } from './copy-files.ts';
 import { piecesOf } from './copy-image.ts';
@@ -58,7 +58,7 @@ export class CopyOpener {
     });
   }
 
-  async inspect({ set, id, checkpoint, readsAll }: Parameters<ServerCalls['inspect']>[0]): Promise<Verdict> {
+  async inspect({ set, id, checkpoint, readsAll }: Parameters<ServerCalls['inspect']>[0]): Promise<CopyIntegrity> {
     const check = async (files: CopyFiles): Promise<void> => {
       requireComplete(files, checkpoint);
       const certain = readsAll ? piecesOf(files.stamps.keys()).filter((piece) => !files.image.isUncertain(piece)) : [];

@@ -21,7 +21,7 @@ import {
   mountsDir,
   type OpenRequest,
   serverPidFile,
-  type Verdict,
+  type CopyIntegrity,
 } from './control.ts';
 import * as ext4 from './file-system.ts';
 import { FileSystemWatch } from './file-system-watch.ts';
@@ -125,7 +125,10 @@ export class MountedVolume {
   }
 
   /** Begins a term. The mount is aborted if that fails. */
-  async open(request: OpenRequest, openFiles: (unanswered: Range | undefined) => Promise<CopyFiles>): Promise<Verdict> {
+  async open(
+    request: OpenRequest,
+    openFiles: (unanswered: Range | undefined) => Promise<CopyFiles>,
+  ): Promise<CopyIntegrity> {
     const isResumed = this.phase === 'orphaned';
     const { signal } = this.#aborted;
     this.phase = 'opening';

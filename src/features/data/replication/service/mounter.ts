@@ -19,7 +19,7 @@ import { unlessAborted } from '#model/unless-aborted.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { createVolume, openVolume, reportDamage, withdrawCopy } from '../core/commands.ts';
-import type { MountView, OpenRequest, Verdict } from '../server/control.ts';
+import type { MountView, OpenRequest, CopyIntegrity } from '../server/control.ts';
 import { copyDir } from '../server/copy-layout.ts';
 import { Planner } from './planner.ts';
 import { Recoveries } from './recoveries.ts';
@@ -145,7 +145,7 @@ export class Mounter {
     if (!isSame(before)) await this.commit(set, reportDamage, { set, id, term, damage }, (now) => isSame(now?.damage));
   }
 
-  async #requireIntact(set: DataSetId, { damage }: Verdict): Promise<void> {
+  async #requireIntact(set: DataSetId, { damage }: CopyIntegrity): Promise<void> {
     if (damage === undefined) return;
     await this.giveUpCopy(set, this.#require(set), damage);
     throw new TaskOrgError('no_runtime', `this machine's copy of its volumes cannot be used: ${damage}`);

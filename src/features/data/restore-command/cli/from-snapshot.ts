@@ -1,7 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import type { Source } from '#features/data/export/client.ts';
 import { chooseTarget, loadSnapshotRestores, showSnapshots, withSource } from '#features/data/offsite/cli.ts';
-import type { FeatureRestores } from '#features/restore.ts';
+import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { formatTime } from '#model/dates.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { quoteWord } from '#model/shell-words.ts';

@@ -32,7 +32,7 @@ export interface Comparison {
   readonly underDocker?: readonly string[];
 }
 
-export type Verdict =
+export type Decision =
   /** The stack stays as it is, and so does the link's record of what is deployed. */
   | { readonly action: 'keep'; readonly state: 'deployed' | 'failed' }
   /** The stack runs these files already. */
@@ -90,7 +90,7 @@ function questionsAboutTasks(state: ClusterState, stack: string, link: Link, fou
   ];
 }
 
-export function decide(state: ClusterState, stack: string, link: Link, found: Comparison): Verdict {
+export function decide(state: ClusterState, stack: string, link: Link, found: Comparison): Decision {
   const { approval, deployed, latest } = link;
   const isSame = !found.changesTasks && found.withheld.length === 0;
   // A paused update has put the files in place, but they have not been seen to work.
