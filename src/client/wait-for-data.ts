@@ -1,4 +1,5 @@
 import { TaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { SlotView, TaskView } from '#services/api/schemas.ts';
 
 // A restore only records which data a task gets. The task's machine writes that data at the next start, which can take hours.
@@ -34,7 +35,7 @@ export async function stoppedDependency(readTask: TaskReader, task: TaskView): P
 export async function untilStartedOnData(
   readTask: TaskReader,
   sets: readonly string[],
-  onProgress: (text: string) => void,
+  onProgress: OnProgress,
 ): Promise<string[]> {
   const notStarted: string[] = [];
   let activeAt = Date.now();

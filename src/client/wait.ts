@@ -1,4 +1,5 @@
 import { hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { endCauseOf } from '#model/released/causes.ts';
 import type { SlotView, TaskView, VerdictView } from '#services/api/schemas.ts';
 import type { ApiClient } from './api-client.ts';
@@ -14,7 +15,7 @@ export interface WaitOptions {
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
   /** Called whenever what it waits for changes. */
-  readonly onProgress?: (text: string) => void;
+  readonly onProgress?: OnProgress;
 }
 
 export interface TaskWaitOptions extends WaitOptions {

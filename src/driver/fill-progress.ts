@@ -1,5 +1,6 @@
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import type { ReplicaCause } from '#model/cause.ts';
+import type { OnProgress } from '#model/progress.ts';
 
 /** Progress is gossiped to all machines, so a quick start reports none. */
 const QUIET_MS = 5000;
@@ -8,7 +9,7 @@ const QUIET_MS = 5000;
 export async function reportingFill(
   { base }: DesiredReplica,
   onProgress: (words: string, cause?: ReplicaCause) => void,
-  fill: (tell: (words: string) => void) => Promise<void> | undefined,
+  fill: (tell: OnProgress) => Promise<void> | undefined,
 ): Promise<void> {
   let last = '';
   const tell = (words: string): void => onProgress((last = words), words === '' ? undefined : { kind: 'filling' });

@@ -2,6 +2,7 @@ import type { CheckPart } from '#model/background-checks.ts';
 import type { LiveFindings } from '#model/backup-checks.ts';
 import type { ChunkId, DataLoss, DataPart, DataSize } from '#model/backups.ts';
 import type { Meeting } from '#model/instants.ts';
+import type { OnBytes } from '#model/progress.ts';
 import type { StoredBytes } from './chunk-store.ts';
 
 /**
@@ -113,7 +114,7 @@ export interface UpdateRequest extends Pick<RestoreOptions, 'set' | 'background'
    */
   readonly isResumed?: boolean | undefined;
   /** Called about once a second, and at the end. The total is 0 until the update is planned. */
-  readonly onProgress?: ((writtenBytes: number, totalBytes: number) => void) | undefined;
+  readonly onProgress?: OnBytes | undefined;
 }
 
 export interface LossRequest {

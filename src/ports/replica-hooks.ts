@@ -1,6 +1,7 @@
 import type { DesiredReplica, ReplicaId } from '#core/reconcile/types.ts';
 import type { Runtime } from './runtime.ts';
 import type { ReplicaCause } from '#model/cause.ts';
+import type { OnProgress } from '#model/progress.ts';
 
 /**
  * Runs before every start of a replica, ahead of the restore of its data, and returns the replica as it is to be started. Changes
@@ -32,12 +33,7 @@ export type BeforeEndHook = (
 /** Restores a replica's data before it starts and saves it after it stops. */
 export interface DataHooks {
   /** Restores the replica's data if needed. `tell` reports progress. Throws if a required backup is unavailable. */
-  beforeStart(
-    replica: DesiredReplica,
-    runtime: Runtime,
-    signal: AbortSignal,
-    tell?: (words: string) => void,
-  ): Promise<void>;
+  beforeStart(replica: DesiredReplica, runtime: Runtime, signal: AbortSignal, tell?: OnProgress): Promise<void>;
   /** Wraps the runtime's start, which may have to wait for a snapshot of volumes that the replica shares. */
   aroundStart?<T>(replica: DesiredReplica, runtime: Runtime, signal: AbortSignal, start: () => Promise<T>): Promise<T>;
   /** Whether the backup that the replica starts from contains all of its volumes. False if that is not known yet. */

@@ -1,5 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { describeProgress } from '#services/api/copies-text.ts';
 import type { SlotView, TaskDetail, TaskView } from '#services/api/schemas.ts';
@@ -129,7 +130,7 @@ async function untilTargetInSync(
   path: string,
   { slot, generation }: SlotView,
   timeout: number,
-  progress: (what: string) => void,
+  progress: OnProgress,
 ): Promise<void> {
   let showAt = Date.now() + QUIET_MS;
   for (const poll = new Poll(POLL_MS, timeout * 1000); ; await poll.pause()) {

@@ -1,5 +1,6 @@
 import type { ChunkId } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
+import type { OnBytes } from '#model/progress.ts';
 import type { Leased } from '../transfer/chunk-messages.ts';
 
 // The parts of the blob service's interface that concern large snapshots.
@@ -43,7 +44,7 @@ export interface Steps {
    * set. One that fails is removed. Nothing confirms that they have all of the snapshot: `large.push` does that.
    */
   readonly receivers?: Set<NodeId> | undefined;
-  readonly onProgress?: (doneBytes: number, totalBytes: number) => void;
+  readonly onProgress?: OnBytes;
   /** The total for `onProgress` until a step has counted it. Without it, the first step shows no progress. */
   readonly expectedBytes?: number | undefined;
   /** Default: 15 s. */

@@ -5,6 +5,7 @@ import type { ChunkId, DataPart } from '#model/backups.ts';
 import { unreadableChunk } from '#model/chunk-id.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { ChunkStore } from '#ports/chunk-store.ts';
 import type { DataTrees } from '#ports/data-trees.ts';
 import type { Log } from '#ports/log.ts';
@@ -31,7 +32,7 @@ export async function withRefetch<T>(
   root: ChunkId | undefined,
   signal: AbortSignal,
   work: () => Promise<T>,
-  onProgress: (text: string) => void = () => {},
+  onProgress: OnProgress = () => {},
 ): Promise<T> {
   if (root === undefined) return await work();
   return await retry(work, {

@@ -1,6 +1,7 @@
 import type { Peer } from '#core/peer/peer.ts';
 import type { ChunkId, DataPart } from '#model/backups.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { ChunkStore, StoredBytes } from '#ports/chunk-store.ts';
 import type { Clock } from '#ports/clock.ts';
 import type { Capture, CaptureRequest, DataTrees } from '#ports/data-trees.ts';
@@ -57,7 +58,7 @@ export interface BlobService
     root: ChunkId | undefined,
     signal: AbortSignal,
     work: () => Promise<T>,
-    onProgress?: (text: string) => void,
+    onProgress?: OnProgress,
   ): Promise<T>;
   /** Runs `work` with a path for each part in a temporary directory, which is removed afterwards or, after a crash, at the next start. */
   inScratch<T>(names: readonly string[], work: (parts: readonly DataPart[], dir: string) => Promise<T>): Promise<T>;

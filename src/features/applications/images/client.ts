@@ -1,6 +1,7 @@
 import { createInterface } from 'node:readline';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { BringLine } from './routes.ts';
 import type { PullLine, PullRequest, PullResult } from './schemas.ts';
 
@@ -14,7 +15,7 @@ export type { PullRequest };
 export async function copyToSecondMachine(
   client: ApiClient,
   image: string,
-  onProgress: (words: string) => void,
+  onProgress: OnProgress,
   node?: string,
 ): Promise<void> {
   const body = JSON.stringify({ image, ...(node === undefined ? { spare: true } : { nodes: [node] }) });
@@ -30,7 +31,7 @@ export async function copyToSecondMachine(
 export async function pullFromRegistry(
   client: ApiClient,
   request: PullRequest,
-  onProgress: (words: string) => void,
+  onProgress: OnProgress,
 ): Promise<PullResult> {
   const headers = { 'content-type': 'application/json' };
   const response = await client.stream('POST', '/v1/images/pull', headers, JSON.stringify(request));

@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { checkValue } from '#model/schema-check.ts';
 import { deliverMounts, prepareMounts } from '#features/data/project-volumes/client.ts';
 import { Name } from './model/documents.ts';
@@ -12,7 +13,7 @@ import type { DataRequest } from './schemas.ts';
 export interface DataFiles {
   readonly deploy?: string | undefined;
   readonly serve?: string | undefined;
-  readonly progress?: (message: string) => void;
+  readonly progress?: OnProgress;
 }
 
 /** Uploads what the cluster lacks, like the read-only binds of a Compose project. */

@@ -1,3 +1,4 @@
+import type { OnProgress } from '#model/progress.ts';
 import type { RestoreProgress } from './schemas.ts';
 
 const POLL_MS = 1000;
@@ -6,7 +7,7 @@ const POLL_MS = 1000;
 export async function withRestoreProgress<T>(
   restore: Promise<T>,
   read: (signal: AbortSignal) => Promise<RestoreProgress>,
-  onProgress: (text: string) => void,
+  onProgress: OnProgress,
 ): Promise<T> {
   const ended = new AbortController();
   let shown = '';

@@ -79,7 +79,7 @@ export type PruneBody = Static<typeof PruneBody>;
 export const Queued = Type.Object({ id: Type.Number({ description: 'find it in `runs`, and then in `results`' }) });
 export type Queued = Static<typeof Queued>;
 
-export const Progress = Type.Object({
+export const RunProgress = Type.Object({
   step: Str(300),
   /** Sent by a backup, or read by a check. */
   bytes: Whole(),
@@ -87,7 +87,7 @@ export const Progress = Type.Object({
   /** Why a request to the target is being retried. Empty once one has succeeded. */
   retrying: Type.Optional(Str(300)),
 });
-export type Progress = Static<typeof Progress>;
+export type RunProgress = Static<typeof RunProgress>;
 
 export const TargetStatus = Type.Object({
   state: Type.Enum(['damaged', 'stale', 'failing', 'new', 'incomplete', 'ok'], {
@@ -108,7 +108,7 @@ export const TargetStatus = Type.Object({
       node: Type.Optional(Type.String({ description: 'absent while it waits' })),
       nodeName: Type.Optional(Type.String()),
       startedAt: Type.Optional(Type.Number()),
-      progress: Type.Optional(Progress),
+      progress: Type.Optional(RunProgress),
     }),
     { description: 'the current one first; it has progress only if its machine has answered' },
   ),

@@ -2,6 +2,7 @@ import { hash } from 'node:crypto';
 import { basename } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { Packable } from '#services/archive/pack.ts';
 import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
@@ -23,7 +24,7 @@ import { isLiveFolder, resolveSource } from './host-files.ts';
 import { DIRECTORY, directoryTree, type Manifest, readManifest } from './manifest.ts';
 import type { BindPreview, PreviewRequest } from './preview.ts';
 import type { ConflictView, Missing } from './routes.ts';
-import { type Progress, uploadAll } from './upload.ts';
+import { uploadAll } from './upload.ts';
 
 export { type EngineFindings, type FoundVolume, ignoreUnavailable, inspectEngine, locate } from './engine-findings.ts';
 export {
@@ -127,7 +128,7 @@ export function abandonedBinds({ project, holdings }: MountPlan, withData: reado
 export async function deliverMounts(
   client: ApiClient,
   { project, holdings, manifests }: MountPlan & Partial<PreparedMounts>,
-  { progress = () => {}, movesVolumes = true }: { progress?: Progress; movesVolumes?: boolean } = {},
+  { progress = () => {}, movesVolumes = true }: { progress?: OnProgress; movesVolumes?: boolean } = {},
 ): Promise<void> {
   if (holdings.length === 0) return;
   const sources = new Map(holdings.flatMap(({ seed, path }) => (seed && path ? [[seed, path]] : [])));
@@ -146,7 +147,7 @@ async function uploadSeed(
   seed: string,
   path: string,
   files: Manifest | undefined,
-  progress: Progress,
+  progress: OnProgress,
 ): Promise<void> {
   const content = new Map([[SEED_CONTENT, await sourceOf(path)]]);
   // An earlier release has no such route. Whatever else is wrong with the last upload, a whole one does not need it.
@@ -169,7 +170,7 @@ export async function uploadImport(
   client: ApiClient,
   project: string,
   path: string,
-  progress: Progress,
+  progress: OnProgress,
 ): Promise<void> {
   const content = new Map([[SEED_CONTENT, await resolveSource(path)]]);
   await uploadAll(client, `seeds/${importSeed(project, path)}`, content, (message) => progress(`${path}: ${message}`));

@@ -1,11 +1,11 @@
 import { text } from 'node:stream/consumers';
 import type { ApiClient } from '#client/api-client.ts';
 import { formatBytes } from '#model/human-units.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { type Packable, packFiles, type ReadOptions, readFiles } from '#services/archive/pack.ts';
 import { whileUnused } from './host-files.ts';
 
 const PROGRESS_MS = 2_000;
-export type Progress = (message: string) => void;
 
 /**
  * Sends one archive, and returns the answer. `sources` maps names in the archive to real paths. If a container writes to a
@@ -16,7 +16,7 @@ export async function uploadAll(
   client: ApiClient,
   route: string,
   sources: ReadonlyMap<string, string | undefined>,
-  progress: Progress,
+  progress: OnProgress,
   needsEngine = false,
   options: ReadOptions = {},
 ): Promise<string> {

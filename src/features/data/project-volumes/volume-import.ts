@@ -1,6 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { isImageVolumePart } from '#model/image-volumes.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import type { MountPlan } from './document.ts';
@@ -8,7 +9,7 @@ import type { FoundVolume } from './engine-findings.ts';
 import { inUse, type Writer } from './host-files.ts';
 import { MAX_IMPORTED_VOLUMES } from './model.ts';
 import type { Missing } from './routes.ts';
-import { type Progress, uploadAll } from './upload.ts';
+import { uploadAll } from './upload.ts';
 import type { Target } from './volume-routes.ts';
 
 /** Throws unless all of the volumes can be imported, as far as that is known before the copy. */
@@ -49,7 +50,12 @@ export const hasImportRoute = ({ use }: FoundVolume): boolean =>
   use?.path !== undefined || (use?.slot === 0 && !isImageVolumePart(`volume/${use.volume}`));
 
 /** Uploads a volume for a task that does not exist yet. Peers of earlier releases have this route too. */
-export async function uploadVolume(client: ApiClient, { task, volume }: Target, directory: string, progress: Progress) {
+export async function uploadVolume(
+  client: ApiClient,
+  { task, volume }: Target,
+  directory: string,
+  progress: OnProgress,
+) {
   const route = `volumes/${encodeURIComponent(task)}/${encodeURIComponent(volume)}`;
   await uploadAll(client, route, new Map([[SEED_CONTENT, directory]]), progress, true);
 }
@@ -58,7 +64,7 @@ export async function uploadVolume(client: ApiClient, { task, volume }: Target, 
 export async function importVolumes(
   client: ApiClient,
   volumes: readonly FoundVolume[],
-  progress: Progress,
+  progress: OnProgress,
 ): Promise<ReplacedData> {
   const sources = new Map<string, string>();
   for (const { name, directory, use } of volumes) {

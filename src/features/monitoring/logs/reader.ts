@@ -32,7 +32,7 @@ interface Found {
 }
 
 /** How far a run has been shown. */
-interface Progress {
+interface ReadPosition {
   offset: number;
   skipLines: number;
   /** Where a tail ends, unless the run is followed: lines written since it was located would make it too long. */
@@ -138,7 +138,7 @@ export class LogReader implements KeptLogs {
 
   /** Where to begin in each of the runs that hold the last `tail` lines. */
   async #locate(runs: readonly Found[], tail: number, follows: boolean, signal: AbortSignal) {
-    const starts = new Map<string, Progress>();
+    const starts = new Map<string, ReadPosition>();
     let left = tail;
     for (const run of runs.toReversed()) {
       const { id } = run.info;
@@ -167,7 +167,7 @@ export class LogReader implements KeptLogs {
     const starts = await this.#locate(found, options.tail, follow !== undefined, signal);
     const writer = new LineWriter(options.timestamps === true);
     let runs = found.filter(({ info }) => starts.has(info.id));
-    let shown: { info: RunInfo; progress: Progress } | undefined;
+    let shown: { info: RunInfo; progress: ReadPosition } | undefined;
     for (let tries = 0, isOver = false; ; tries++) {
       for (const run of runs) {
         const order = shown ? compareRuns(run.info, shown.info) : 1;
@@ -194,7 +194,7 @@ export class LogReader implements KeptLogs {
   /** One run: to its present end, or with `follows` until it ends or its machine falls silent. */
   async *#output(
     run: Found,
-    progress: Progress,
+    progress: ReadPosition,
     writer: LineWriter,
     follows: boolean,
     signal: AbortSignal,

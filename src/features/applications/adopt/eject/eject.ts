@@ -23,7 +23,7 @@ import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
 import { findCompose } from './docker-project.ts';
 import { type EjectPlan, planEject } from './plan.ts';
-import type { EjectMove, Progress } from './schemas.ts';
+import type { EjectLine, EjectMove } from './schemas.ts';
 import { type EjectResult, settleEjection } from './settle.ts';
 import { findTakenDirectories } from './taken-directories.ts';
 
@@ -273,7 +273,7 @@ async function follow(client: ApiClient, route: string, body: object, signal: Ab
   let fetched = 0;
   try {
     for await (const json of createInterface({ input })) {
-      const { text, bytes = 0, warnings = [], done, error } = JSON.parse(json) as Progress;
+      const { text, bytes = 0, warnings = [], done, error } = JSON.parse(json) as EjectLine;
       if (text !== undefined) progress.step(text);
       fetched += bytes;
       progress.moved(fetched);

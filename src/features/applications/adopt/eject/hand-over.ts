@@ -7,7 +7,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
 import { expectUnused } from '#features/data/project-volumes/client.ts';
 import { dataVersion, ejectStack, stackDataSets } from '../core/ejection.ts';
-import type { Copy, EjectMove, Progress } from './schemas.ts';
+import type { Copy, EjectLine, EjectMove } from './schemas.ts';
 import { backUpRunning, type EjectContext, layoutOf, newestOf } from './survey.ts';
 import { moveFiles } from './switch-files.ts';
 import { Mirror } from '../copy/mirror.ts';
@@ -28,7 +28,7 @@ type VolumeMirrors = Map<string, Awaited<ReturnType<typeof mirrorVolume>>>;
 export interface HandOver extends EjectContext {
   readonly move: EjectMove;
   readonly record: (move: EjectMove) => Promise<void>;
-  readonly report: (line: Progress) => void;
+  readonly report: (line: EjectLine) => void;
   /** The backup that each data set's staging directories hold. */
   readonly staged: Map<DataSetId, ChunkId>;
   /** The backups whose chunks must not be collected meanwhile. */

@@ -18,7 +18,7 @@ import type { ImageService } from '#features/applications/images/service.ts';
 import { Seed } from '#features/data/project-volumes/core.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { undoEjection } from '../core/ejection.ts';
-import { EjectOutcome, type Progress, Survey } from './schemas.ts';
+import { type EjectLine, EjectOutcome, Survey } from './schemas.ts';
 import { expectNoConflict } from '#services/api/operations.ts';
 
 const MAX_BINDS = 1024;
@@ -26,8 +26,8 @@ const LINES = bytesOf(NDJSON_TYPE, 'progress, and then {done} or {error}');
 const Binds = Type.Array(fields({ volume: Str(128), seed: Seed }), { maxItems: MAX_BINDS });
 const Images = Type.Array(fields({ task: Str(128), image: Str(1024) }), { maxItems: STACK_LIMITS.services });
 
-async function withProgress(reply: FastifyReply, work: (report: (line: Progress) => void) => Promise<void>) {
-  const report = openLines<Progress>(reply);
+async function withProgress(reply: FastifyReply, work: (report: (line: EjectLine) => void) => Promise<void>) {
+  const report = openLines<EjectLine>(reply);
   try {
     await work(report);
     report({ done: true });

@@ -84,7 +84,7 @@ export const EjectOutcome = Type.Enum(['decide', 'started', 'failed'], {
 export type EjectOutcome = Static<typeof EjectOutcome>;
 
 /** A line of a streamed answer. The last line has `done` or `error`. */
-export interface Progress {
+export interface EjectLine {
   readonly text?: string;
   /** The bytes fetched since the previous line with this field. */
   readonly bytes?: number;

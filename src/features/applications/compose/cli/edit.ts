@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
+import type { OnProgress } from '#model/progress.ts';
 import {
   abandonedBinds,
   deliverMounts,
@@ -39,7 +40,7 @@ export async function prepareEdit(client: ApiClient, options: LoadOptions, given
     /** Describes the data that a renamed service or volume would leave behind. */
     renamed: await whileNoMaster(() => renameWarnings(client, prepared.wholePlan, plan.steps)),
     send,
-    upload: async (progress: (text: string) => void): Promise<void> => {
+    upload: async (progress: OnProgress): Promise<void> => {
       await whileNoMaster(() => deliverMounts(client, binds.delivered, { progress, movesVolumes: false }));
       await binds.record();
     },

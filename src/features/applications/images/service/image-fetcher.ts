@@ -37,12 +37,12 @@ const MAX_PACKED = 64;
 const DAMAGED_BLOCK_RETRIES = 4;
 
 /** Receives a short status for people, such as `fetching image 40 %`. */
-export type OnProgress = (words: string, percent: number) => void;
+export type OnTransfer = (words: string, percent: number) => void;
 
 export interface ImageFetcher {
   readonly exchange: ImageExchange;
   /** Callers share one transfer, which is cancelled when the last of them aborts. `platform` is for a pull. Throws image_missing. */
-  bring(reference: string, signal: AbortSignal, onProgress?: OnProgress, platform?: string): Promise<void>;
+  bring(reference: string, signal: AbortSignal, onProgress?: OnTransfer, platform?: string): Promise<void>;
   /** Loads the first image of a `docker save` archive under this tag, and under no other. */
   receive(reference: string, archive: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void>;
   stop(): Promise<void>;
@@ -51,7 +51,7 @@ export interface ImageFetcher {
 interface Transfer {
   readonly done: Promise<void>;
   readonly cancel: AbortController;
-  readonly watchers: Set<OnProgress>;
+  readonly watchers: Set<OnTransfer>;
   last: readonly [string, number] | undefined;
 }
 
@@ -191,7 +191,7 @@ export function createImageFetcher(deps: {
     }
   }
 
-  async function fetchFrom(holder: NodeId, image: string, report: OnProgress, signal: AbortSignal): Promise<void> {
+  async function fetchFrom(holder: NodeId, image: string, report: OnTransfer, signal: AbortSignal): Promise<void> {
     report('waiting for the image', 0);
     const begun = clock.mono();
     const { image: wanted, blocks, others } = await exchange.describe(image, holder, signal);
@@ -234,7 +234,7 @@ export function createImageFetcher(deps: {
     log.info({ image, from: holder, blocks: total, layersHere: present, ...took }, 'image fetched');
   }
 
-  async function transfer(image: string, report: OnProgress, signal: AbortSignal, platform?: string): Promise<void> {
+  async function transfer(image: string, report: OnTransfer, signal: AbortSignal, platform?: string): Promise<void> {
     if ((await imageStore.find(image, signal)) !== undefined) return;
     // An engine resolves a digest reference only for images that it pulled from a registry.
     const isTransferable = !image.includes('@');
@@ -275,8 +275,8 @@ export function createImageFetcher(deps: {
   function begin(image: string, platform: string | undefined): Transfer {
     const cancel = new AbortController();
     const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(TRANSFER_MS)]);
-    const watchers = new Set<OnProgress>();
-    const report: OnProgress = (words, percent) => {
+    const watchers = new Set<OnTransfer>();
+    const report: OnTransfer = (words, percent) => {
       started.last = [words, percent];
       for (const watcher of watchers) watcher(words, percent);
     };
@@ -293,14 +293,14 @@ export function createImageFetcher(deps: {
   async function bring(
     reference: string,
     signal: AbortSignal,
-    onProgress: OnProgress = () => {},
+    onProgress: OnTransfer = () => {},
     platform?: string,
   ): Promise<void> {
     const image = normalizeImage(reference);
     signal.throwIfAborted();
     const shared = transfers.get(image) ?? begin(image, platform);
     // A distinct function per caller, because two callers may pass the same one.
-    const watcher: OnProgress = (words, percent) => onProgress(words, percent);
+    const watcher: OnTransfer = (words, percent) => onProgress(words, percent);
     shared.watchers.add(watcher);
     if (shared.last !== undefined) watcher(...shared.last);
     const left = Promise.withResolvers<never>();

@@ -14,7 +14,7 @@ import type { ImageStore, LocalImage } from '#ports/images.ts';
 import type { ByteStream, Transport } from '#ports/transport.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
 import { Wanted } from './image-exchange.ts';
-import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
+import type { ImageFetcher, OnTransfer } from './image-fetcher.ts';
 
 // Peer requests that make another machine fetch an image or list its images.
 
@@ -27,9 +27,13 @@ const MAX_LISTED_BEFORE_9 = 1024;
 const MAX_REFERENCES = 256;
 const MAX_LIST_BYTES = LIMITS.rpcFrameBytes * 0.75;
 
-const Progress = Type.Object({ words: Type.String({ maxLength: 256 }), percent: Type.Integer(), done: Type.Boolean() });
-type Progress = Static<typeof Progress>;
-const checkProgress = checker(Progress);
+const TransferLine = Type.Object({
+  words: Type.String({ maxLength: 256 }),
+  percent: Type.Integer(),
+  done: Type.Boolean(),
+});
+type TransferLine = Static<typeof TransferLine>;
+const checkTransferLine = checker(TransferLine);
 const checkList = checker(
   Type.Array(
     Type.Object({
@@ -43,7 +47,7 @@ const checkList = checker(
 
 export interface ImageOperations {
   /** Resolves when the image is on `to`, which may be this machine. */
-  bring(reference: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<void>;
+  bring(reference: string, to: NodeId, onProgress: OnTransfer, signal: AbortSignal): Promise<void>;
   /** The images of each connected machine. A machine that fails or times out has an empty list. */
   list(signal: AbortSignal): Promise<ReadonlyMap<NodeId, readonly LocalImage[]>>;
   onRequest(method: string, signal: AbortSignal): Promise<Uint8Array> | undefined;
@@ -78,12 +82,12 @@ export function createImageOperations(deps: {
 
   async function serveBring(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
     // Writes one report at a time. Of the reports that arrive during a write, only the latest is sent.
-    let next: Progress | undefined;
+    let next: TransferLine | undefined;
     let writing: Promise<void> | undefined;
-    const report = (progress: Progress): void => {
+    const report = (progress: TransferLine): void => {
       next = progress;
       writing ??= (async () => {
-        for (let now: Progress | undefined = next; now !== undefined; now = next) {
+        for (let now: TransferLine | undefined = next; now !== undefined; now = next) {
           next = undefined;
           await stream.write(frame(encode(now)));
         }
@@ -118,7 +122,7 @@ export function createImageOperations(deps: {
       await stream.end();
       let isThere = false;
       for await (const { body } of splitFrames(stream.source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
-        const { words, percent, done } = readMessage(body, checkProgress, 'the progress of an image');
+        const { words, percent, done } = readMessage(body, checkTransferLine, 'the progress of an image');
         isThere = done;
         if (!done) onProgress(words, percent);
       }

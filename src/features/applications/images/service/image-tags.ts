@@ -13,7 +13,7 @@ import type { ImageCatalog } from '#ports/image-catalog.ts';
 import type { Transport } from '#ports/transport.ts';
 import { wrongPlatform, newestFirst, type TaggedImage } from './choose-pins.ts';
 import { Wanted } from './image-exchange.ts';
-import type { OnProgress } from './image-fetcher.ts';
+import type { OnTransfer } from './image-fetcher.ts';
 import type { ImageOperations } from './image-operations.ts';
 
 // Finds out which image a tag refers to on each machine, and copies a tag's image to another machine.
@@ -38,9 +38,9 @@ export interface ImageTags {
   /** `resolveHere` on every live machine, this one first. Concurrent callers share one survey. */
   survey(image: string): Promise<readonly TaggedImage[]>;
   /** Points `image` on `to` at the newest build that it can run. Resolves with a note on what was replaced, or ''. */
-  push(image: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<string>;
+  push(image: string, to: NodeId, onProgress: OnTransfer, signal: AbortSignal): Promise<string>;
   /** Points `image` on `to` at this version, which it fetches from the machines that have it. */
-  retag(image: string, version: ImageVersion, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<void>;
+  retag(image: string, version: ImageVersion, to: NodeId, onProgress: OnTransfer, signal: AbortSignal): Promise<void>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
 

@@ -21,7 +21,7 @@ import type { Log } from '#ports/log.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
 import { pullTimes } from '../core.ts';
 import { wrongPlatform, choosePins, newestFirst, pinOf } from './choose-pins.ts';
-import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
+import type { ImageFetcher, OnTransfer } from './image-fetcher.ts';
 import { pullKey } from './image-pulls.ts';
 import type { ImageTags } from './image-tags.ts';
 
@@ -125,7 +125,7 @@ export class TaskImages {
   }
 
   /** Returns the replica with a committed pin for this machine, pulling the image first if necessary. */
-  async pin(replica: DesiredReplica, signal: AbortSignal, onProgress: OnProgress): Promise<DesiredReplica> {
+  async pin(replica: DesiredReplica, signal: AbortSignal, onProgress: OnTransfer): Promise<DesiredReplica> {
     const { driver, arch } = this.#deps;
     const { spec } = replica;
     if (!this.#canPin(spec) || this.#pinHere(spec) !== undefined) return replica;
@@ -147,7 +147,7 @@ export class TaskImages {
     return { ...replica, spec: pinned };
   }
 
-  async #missingPins(spec: TaskSpec, signal: AbortSignal, onProgress: OnProgress): Promise<ImagePin[]> {
+  async #missingPins(spec: TaskSpec, signal: AbortSignal, onProgress: OnTransfer): Promise<ImagePin[]> {
     const { driver, tags, fetcher, arch } = this.#deps;
     const isFirst = spec.imagePins === undefined;
     const known = isFirst ? currentPins(await this.resolve(spec)) : [];
@@ -207,7 +207,7 @@ export class TaskImages {
   }
 
   /** Gets the task's image: from this engine, another machine or its registry, in this order. Never another version of the tag. */
-  async fetch(spec: TaskSpec, signal: AbortSignal, onProgress?: OnProgress): Promise<void> {
+  async fetch(spec: TaskSpec, signal: AbortSignal, onProgress?: OnTransfer): Promise<void> {
     const { catalog, tags, fetcher, arch, mayPull } = this.#deps;
     const { image } = spec;
     if (spec.imagePins === undefined) return fetcher.bring(image, signal, onProgress);

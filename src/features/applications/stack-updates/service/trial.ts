@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { toTaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { TrialResult } from '#model/task-copy.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { fingerprintsOf, stackVersion } from '../core/plan.ts';
@@ -20,7 +21,7 @@ function notTried({ api }: Work, reason: string, isTransient: boolean): TrialRes
 async function tryWithinWindow(
   work: Work,
   specs: readonly TaskSpec[],
-  onProgress: (text: string) => void,
+  onProgress: OnProgress,
   signal: AbortSignal,
 ): Promise<TrialResult> {
   const { api, stack, update } = work;

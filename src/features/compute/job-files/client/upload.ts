@@ -3,6 +3,7 @@ import { extname, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { OnBytes } from '#model/progress.ts';
 import { isRecord } from '#model/schema-check.ts';
 import type { Uploaded } from '../schemas.ts';
 import { type CheckedInputs, checkInputs, type InputPath, packInputs } from './inputs.ts';
@@ -29,8 +30,6 @@ export async function programKindOf(path: string): Promise<'script' | 'binary' |
   const head = await headOf(path);
   return head.startsWith('#!') ? 'script' : head.startsWith('\x7fELF') ? 'binary' : 'none';
 }
-
-export type UploadProgress = (sentBytes: number, totalBytes: number) => void;
 
 export interface PreparedJob {
   readonly document: unknown;
@@ -69,7 +68,7 @@ export async function prepareInputs(document: unknown, baseDir: string): Promise
 export async function sendInputs(
   client: Pick<ApiClient, 'stream'>,
   inputs: CheckedInputs,
-  onProgress: UploadProgress = () => {},
+  onProgress: OnBytes = () => {},
 ): Promise<string> {
   const archive = packInputs(inputs, (bytes) => onProgress(bytes, inputs.sizeBytes));
   const answer = await client.stream('POST', '/v1/job-inputs', { 'content-type': 'application/x-tar' }, archive);
@@ -83,7 +82,7 @@ export async function uploadInputs(
   {
     baseDir = '.',
     onProgress,
-  }: { readonly baseDir?: string | undefined; readonly onProgress?: UploadProgress | undefined } = {},
+  }: { readonly baseDir?: string | undefined; readonly onProgress?: OnBytes | undefined } = {},
 ): Promise<unknown> {
   const { document, inputs } = await prepareInputs(job, baseDir);
   return inputs ? { ...(document as object), upload: await sendInputs(client, inputs, onProgress) } : document;

@@ -7,6 +7,7 @@ import type { ChunkId } from '#model/backups.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { CaptureRequest } from '#ports/data-trees.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
@@ -28,8 +29,6 @@ const PROGRESS_MS = 2000;
 /** Collection spares the chunks of shorter writes anyway. Waiting for those too would starve it while an array runs. */
 const LONG_WRITE_MS = 5 * 60_000;
 
-type Progress = (message: string) => void;
-
 /** Directories that are stored as snapshots on two machines. Record a snapshot within five minutes of storing it. */
 export interface Snapshots {
   /** One machine is enough only if the cluster has no other active one. Nothing may write to `dir` meanwhile. */
@@ -37,9 +36,9 @@ export interface Snapshots {
   /** Stores the content of a tar archive, within `INPUT_LIMITS`. */
   storeArchive(archive: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<KeptFiles>;
   /** Makes it complete in the local store. Concurrent calls share one download. Waits while all holders are down. */
-  fetch(snapshot: StoredSnapshot, signal: AbortSignal, onProgress?: Progress): Promise<void>;
+  fetch(snapshot: StoredSnapshot, signal: AbortSignal, onProgress?: OnProgress): Promise<void>;
   /** Fetches it first. `dir` must be empty or absent. */
-  restore(snapshot: StoredSnapshot, dir: string, signal: AbortSignal, onProgress?: Progress): Promise<void>;
+  restore(snapshot: StoredSnapshot, dir: string, signal: AbortSignal, onProgress?: OnProgress): Promise<void>;
   /** Protects the snapshots of these records from collection, and replaces lost holders. Call it while services are created. */
   keep(records: SnapshotRecords): void;
   start(): void;
@@ -117,12 +116,12 @@ export function createSnapshots(ctx: FeatureContext, blobs: AgentBlobs): Snapsho
       .finally(release);
   }
 
-  async function fetch(snapshot: StoredSnapshot, signal: AbortSignal, onProgress: Progress = () => {}) {
+  async function fetch(snapshot: StoredSnapshot, signal: AbortSignal, onProgress: OnProgress = () => {}) {
     const { root } = snapshot;
     const download =
       downloads.get(root) ?? startDownload(ctx, blobs, snapshot, () => [...snapshot.holders, ...holdersOf(root)]);
     downloads.set(root, download);
-    const listener: Progress = (message) => onProgress(message);
+    const listener: OnProgress = (message) => onProgress(message);
     download.listeners.add(listener);
     try {
       await unlessAborted(download.done, signal);
@@ -173,7 +172,7 @@ async function replicate({ driver: { peer } }: FeatureContext, blobs: BlobServic
 
 interface Download {
   readonly done: Promise<void>;
-  readonly listeners: Set<Progress>;
+  readonly listeners: Set<OnProgress>;
   cancel(): void;
 }
 
@@ -183,7 +182,7 @@ function startDownload(
   { root, holders: knownHolders }: StoredSnapshot,
   currentHolders: () => readonly NodeId[],
 ): Download {
-  const listeners = new Set<Progress>();
+  const listeners = new Set<OnProgress>();
   const controller = new AbortController();
   const { signal } = controller;
   let [bytes, reportedAt] = [0, clock.mono()];

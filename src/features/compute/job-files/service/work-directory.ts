@@ -3,6 +3,7 @@ import type { DesiredReplica } from '#core/reconcile/types.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskId } from '#model/ids.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { indexOf, specOf } from '#features/compute/jobs/core.ts';
 import type { JobRecord, JobSpec } from '#features/compute/jobs/model.ts';
@@ -19,7 +20,7 @@ export interface RunningJob {
 export type WorkContent = (
   state: ClusterState,
   job: RunningJob,
-) => ((dir: string, signal: AbortSignal, onProgress: (message: string) => void) => Promise<void>) | undefined;
+) => ((dir: string, signal: AbortSignal, onProgress: OnProgress) => Promise<void>) | undefined;
 
 /** The path of a replica's work directory on this machine. */
 export type WorkDirectoryOf = (replica: DesiredReplica, signal: AbortSignal) => Promise<string>;

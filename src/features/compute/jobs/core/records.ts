@@ -39,7 +39,7 @@ export function jobsNamed(state: ClusterState, name: string): JobRecord[] {
   return (spec ? jobNamesOf(spec) : [name]).flatMap((one) => jobs.get(state, one) ?? []);
 }
 
-export interface Progress {
+export interface JobCounts {
   unfinished: number;
   running: number;
   unsuccessful: number;
@@ -53,7 +53,7 @@ export interface JobIndex {
   readonly running: Map<string, JobRecord>;
   readonly byTask: Map<TaskId, JobRecord>;
   /** By submission. */
-  readonly progress: Map<string, Progress>;
+  readonly progress: Map<string, JobCounts>;
   /** When each submission ended, oldest first. The order may differ between peers. */
   readonly finished: Map<string, number>;
   queued: number;
@@ -110,7 +110,7 @@ export function demandOf(spec: JobSpec, job: JobRecord): string {
 
 /** Adds a job to the index, or takes it out. */
 function count(state: ClusterState, index: JobIndex, job: JobRecord, sign: 1 | -1): void {
-  const progress = index.progress.get(job.submission) as Progress;
+  const progress = index.progress.get(job.submission) as JobCounts;
   if (isFinished(job)) {
     if (job.state !== 'succeeded') progress.unsuccessful += sign;
     index.finished.delete(job.submission);

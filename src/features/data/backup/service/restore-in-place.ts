@@ -6,6 +6,7 @@ import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import { backUp } from './back-up.ts';
 import { type BackupContext, epochIdFor } from './context.ts';
@@ -123,7 +124,7 @@ export async function restoreInPlace(
   replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
-  onProgress: (words: string) => void,
+  onProgress: OnProgress,
 ): Promise<void> {
   const { local, clock, log } = ctx;
   const { base, taskId } = replica;

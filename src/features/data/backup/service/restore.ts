@@ -14,6 +14,7 @@ import {
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { formatBytes } from '#model/human-units.ts';
+import type { OnProgress } from '#model/progress.ts';
 import type { RestoreOptions, RestoreResult } from '#ports/data-trees.ts';
 import type { AsideData } from '#ports/local-data.ts';
 import type { Runtime } from '#ports/runtime.ts';
@@ -58,7 +59,7 @@ export async function restoreData(
   replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
-  onProgress: (words: string) => void = () => {},
+  onProgress: OnProgress = () => {},
 ): Promise<RestoreOutcome> {
   const root = replica.base?.root;
   const needs = () => needsOf(ctx, dataSetOf(replica.spec.name, replica.slot), replica.base?.sizeBytes);
@@ -78,7 +79,7 @@ async function prepareData(
   replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
-  onProgress: (words: string) => void,
+  onProgress: OnProgress,
 ): Promise<RestoreOutcome> {
   const { local } = ctx;
   const set = dataSetOf(replica.spec.name, replica.slot);
@@ -258,7 +259,7 @@ async function restoreBase(
   parts: readonly DataPart[],
   former: AsideData | undefined,
   signal: AbortSignal,
-  { onProgress, ...options }: RestoreOptions & { readonly onProgress?: (words: string) => void },
+  { onProgress, ...options }: RestoreOptions & { readonly onProgress?: OnProgress },
 ): Promise<RestoreResult & { readonly fetchedBytes: number; readonly [what: string]: unknown }> {
   const { peer, clock, trees } = ctx;
   // A repair may have added holders since the slot was assigned.

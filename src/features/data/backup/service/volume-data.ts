@@ -7,6 +7,7 @@ import { epochIdOf } from '#core/state/epoch-id.ts';
 import { backupOf, baseOf, type ChunkId, type DataBase, type DataSetId, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { sameGeneration } from '#model/generation.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import { backUp, backUpSetAside } from './back-up.ts';
@@ -33,7 +34,7 @@ interface VolumeStart {
   readonly runtime: Runtime;
   readonly root: string;
   readonly signal: AbortSignal;
-  readonly onProgress: (words: string) => void;
+  readonly onProgress: OnProgress;
 }
 
 /** The caller of the first four holds the data set's lock, and no replica is running. */

@@ -4,7 +4,7 @@ import { NO_MASTER_CODES, TaskOrgError } from '#model/errors.ts';
 import { Poll } from '#terminal/poll.ts';
 import type { ProgressReporter } from '#terminal/progress.ts';
 import type { RunResult } from '../model.ts';
-import type { Progress, TargetView } from '../schemas.ts';
+import type { RunProgress, TargetView } from '../schemas.ts';
 import { targetPath } from './targets.ts';
 
 const MIN_POLL_MS = 25;
@@ -18,7 +18,7 @@ export interface EndedRun {
   readonly result: RunResult;
 }
 
-const describeStep = ({ step, retrying }: Progress): string => (retrying ? `retrying: ${retrying}` : step);
+const describeStep = ({ step, retrying }: RunProgress): string => (retrying ? `retrying: ${retrying}` : step);
 
 /** Waits for a run, on whichever machines it takes. Throws if it fails. */
 export async function followRun(

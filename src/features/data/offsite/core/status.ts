@@ -1,5 +1,5 @@
 import { attemptOf, type Target } from '../model.ts';
-import type { Progress, TargetStatus } from '../schemas.ts';
+import type { RunProgress, TargetStatus } from '../schemas.ts';
 import { backupDueAt, CLOCK_SKEW_MS, staleAfterMs } from './schedule.ts';
 
 /** The time after which a target is stale. One that has no snapshot yet counts from when it was added. */
@@ -21,7 +21,7 @@ function stateOf(target: Target, wall: number): TargetStatus['state'] {
 }
 
 /** From the records and the clock alone. `progress` is what the machine of the current run has answered, if it was asked. */
-export function statusOf(target: Target, wall: number, progress?: Progress): TargetStatus {
+export function statusOf(target: Target, wall: number, progress?: RunProgress): TargetStatus {
   const { snapshot, check, backup, verify, results } = target;
   const failed = backup.error ? backup : verify;
   const attempt = attemptOf(target);

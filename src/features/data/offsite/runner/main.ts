@@ -3,7 +3,7 @@ import { setPriority } from 'node:os';
 import { PassThrough } from 'node:stream';
 import { PendingRequests } from '#driver/pending-requests.ts';
 import { OOM_SCORE } from '#model/oom-score.ts';
-import type { Progress } from '../schemas.ts';
+import type { RunProgress } from '../schemas.ts';
 import { type Agent, failureOf, type FromRunner, type Job, type Serve, type ToRunner } from './protocol.ts';
 
 // The process that does one run or one test of a target, or reads from it. It leads a process group, which includes rclone.
@@ -33,7 +33,7 @@ const send = (message: FromRunner): void => void process.send?.(message);
 
 const calls = new PendingRequests<void>();
 const questions = new PassThrough({ objectMode: true });
-let progress: Progress = { step: 'opening the target', bytes: 0 };
+let progress: RunProgress = { step: 'opening the target', bytes: 0 };
 let hasAdvanced = true;
 
 const agent: Agent = {

@@ -6,7 +6,7 @@ import type { StoreConnection } from '#model/store-location.ts';
 import { ExportedTask } from '#features/data/export/schemas.ts';
 import type { Outcome } from '../core/commands.ts';
 import { type Failure, OFFSITE_LIMITS, type RunRequest, type Snapshot, type TargetSettings } from '../model.ts';
-import type { Progress } from '../schemas.ts';
+import type { RunProgress } from '../schemas.ts';
 
 // The messages between the agent and a runner, over Node's IPC channel. The job travels here because it contains secrets.
 
@@ -77,14 +77,14 @@ export interface Agent {
   /** Never settles if the run is no longer this runner's. */
   call(call: Call): Promise<void>;
   /** A runner that does not advance for long is ended. */
-  advance(progress?: Partial<Progress>): void;
+  advance(progress?: Partial<RunProgress>): void;
 }
 
 /** Answers the agent's questions, one at a time. Rejects with the first failure. */
 export type Serve = (answer: (question: Question) => Promise<unknown>) => Promise<never>;
 
 export type FromRunner =
-  | { readonly progress: Progress }
+  | { readonly progress: RunProgress }
   | { readonly call: Call; readonly id: number }
   | { readonly answer: unknown; readonly id: number }
   | { readonly outcome: Outcome | Tested };

@@ -4,7 +4,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { beginPruning, endAttempt, type Outcome, pinRoots, recordSnapshot } from '../core/commands.ts';
 import { attemptOf, type Run, type Target, type TargetSettings, targets } from '../model.ts';
 import { type Call, failureOf } from '../runner/protocol.ts';
-import type { Progress } from '../schemas.ts';
+import type { RunProgress } from '../schemas.ts';
 import { openAccess } from './access.ts';
 import { inRunner } from './runner-process.ts';
 
@@ -19,7 +19,7 @@ const stallMsOf = ({ bytesPerSecond = Infinity }: TargetSettings): number =>
 export interface Attempts {
   /** Starts the attempts that the records give to this machine, and ends all others. */
   reconcile(): void;
-  progressOf(epoch: number): Progress | undefined;
+  progressOf(epoch: number): RunProgress | undefined;
   stop(): Promise<void>;
 }
 
@@ -27,7 +27,7 @@ interface Running {
   readonly name: string;
   readonly stopping: AbortController;
   ended?: Promise<void>;
-  progress?: Progress;
+  progress?: RunProgress;
 }
 
 export function createAttempts(ctx: FeatureContext): Attempts {

@@ -9,7 +9,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { candidates, withReason } from '../core/machines.ts';
 import { type Attempt, Failure, OFFSITE_LIMITS, Sealed, TargetName, TargetSettings } from '../model.ts';
 import { failureOf, type Tested } from '../runner/protocol.ts';
-import { Progress } from '../schemas.ts';
+import { RunProgress } from '../schemas.ts';
 import { openAccess, readConnection } from './access.ts';
 import type { Attempts } from './attempts.ts';
 import { inRunner } from './runner-process.ts';
@@ -35,7 +35,7 @@ const TestRequest = Closed({
 type TestRequest = Static<typeof TestRequest>;
 
 const checkEpoch = checker(Whole());
-const checkProgress = checker(Null(Progress));
+const checkProgress = checker(Null(RunProgress));
 const checkTestRequest = checker(TestRequest);
 const checkTestAnswer = checker(
   Type.Union([
@@ -49,7 +49,7 @@ const decode = <T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T 
 
 export interface OffsiteRpc extends Required<Pick<RpcHandler, 'onRequest'>> {
   /** Undefined if its machine does not answer. */
-  progressOf(attempt: Attempt): Promise<Progress | undefined>;
+  progressOf(attempt: Attempt): Promise<RunProgress | undefined>;
   /** Tries the machines that may run the target, beginning with `first`, until one is able. Throws if the test fails. */
   test(request: TestRequest, first: readonly NodeId[]): Promise<Tested & { readonly testedOn: string }>;
 }

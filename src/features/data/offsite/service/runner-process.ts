@@ -13,7 +13,7 @@ import {
   type Tested,
   type ToRunner,
 } from '../runner/protocol.ts';
-import type { Progress } from '../schemas.ts';
+import type { RunProgress } from '../schemas.ts';
 
 const PROGRAM = new URL(import.meta.url.endsWith('.ts') ? '../runner/main.ts' : './offsite-runner.js', import.meta.url);
 /** A process that waits for a dead network file system may not end even when killed. */
@@ -24,7 +24,7 @@ export interface RunnerOptions {
   readonly signal: AbortSignal;
   /** The longest time without progress. */
   readonly stallMs: number;
-  onProgress?(progress: Progress): void;
+  onProgress?(progress: RunProgress): void;
   /** The runner is ended if it rejects. */
   onCall?(call: Call): Promise<void>;
   /** Gets the function that asks the runner of a `read` job. That rejects once the runner has failed or ended. */

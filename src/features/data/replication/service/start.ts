@@ -3,6 +3,7 @@ import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { pollUntil, retry } from '#driver/retry.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
+import type { OnProgress } from '#model/progress.ts';
 import { SIZE_SLACK_BYTES } from '#model/task-replication.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { Runtime } from '#ports/runtime.ts';
@@ -23,7 +24,7 @@ export interface Start {
   readonly replica: DesiredReplica;
   readonly runtime: Runtime;
   readonly signal: AbortSignal;
-  readonly onProgress: (words: string) => void;
+  readonly onProgress: OnProgress;
 }
 
 type VolumeStart = Start & { readonly root: string };
