@@ -1,6 +1,7 @@
 import type { FeatureCore } from '#core/peer/feature.ts';
 import { setGrant } from './core/grants.ts';
-import { approve, deployCommit, importLink, outcomeHook, recordComparison, setPolicy, unlink } from './core/links.ts';
+import { outcomeHook } from './core/follow-update.ts';
+import { approve, deployCommit, importLink, recordComparison, setPolicy, unlink } from './core/links.ts';
 import { putRepository, recordPoll, removeRepository, requestPoll } from './core/repositories.ts';
 import { fetchStates, links, repositories } from './model.ts';
 

@@ -121,6 +121,7 @@ export const Deployed = Closed({
 export type Deployed = Static<typeof Deployed>;
 
 const Attempt = Closed({ update: Whole(), after: Deployed, before: Type.Optional(Deployed) });
+export type Attempt = Static<typeof Attempt>;
 
 export const Choices = Closed({
   force: Type.Optional(Type.Boolean({ description: 'also take an image that would no longer find its volumes' })),

@@ -6,7 +6,7 @@ import { stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { describeCommit } from '#features/applications/stack-updates/core.ts';
 import { activeUpdates, RETRIES_VERSION } from '#features/applications/stack-updates/model.ts';
 import { tryNextFiring } from '#features/compute/jobs/core.ts';
-import { type Link, links, type Policy, repositories } from '../model.ts';
+import { type Deployed, type Link, links, type Policy, repositories } from '../model.ts';
 
 // What the commands, the views and the master's follower all read from a link.
 
@@ -66,6 +66,13 @@ export function withoutComparison({
   ...link
 }: Link): Link {
   return link;
+}
+
+/** The link once the stack runs `deployed`. */
+export function withDeployed(before: Link, deployed: Deployed): Link {
+  const { approval: _, ...link } = withoutComparison(before);
+  const failed = link.failed.filter((digest) => digest !== deployed.digest);
+  return { ...link, deployed, failed, state: 'deployed', reason: '', isClaimed: true };
 }
 
 /** The link after its latest inputs have changed. */

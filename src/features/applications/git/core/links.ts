@@ -2,27 +2,19 @@ import { Type } from 'typebox';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { digestOf } from '#core/state/stable.ts';
-import type { ApplyHook, Change } from '#core/state/types.ts';
+import type { Change } from '#core/state/types.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { Closed, Null, Str, Whole } from '#model/record-schemas.ts';
 import { peerName } from '#core/state/peer-name.ts';
-import { DeployBody, deployStack, removeStack } from '#features/applications/compose/core.ts';
+import { DeployBody, deployStack } from '#features/applications/compose/core.ts';
 import { StackName } from '#features/applications/compose/model.ts';
 import { beginEdit } from '#features/applications/stack-updates/core.ts';
-import {
-  activeUpdates,
-  endedUpdates,
-  isUnderWay,
-  stackUpdates,
-  type Update,
-  UpdateRequest,
-} from '#features/applications/stack-updates/model.ts';
+import { activeUpdates, UpdateRequest } from '#features/applications/stack-updates/model.ts';
 import { appendAudit } from '#features/cluster/api-access/core.ts';
 import {
   Choices,
   Deployed,
   Digest,
-  fitted,
   GIT_LIMITS,
   GIT_VERSION as since,
   Link,
@@ -36,7 +28,7 @@ import {
   isDown,
   revisionOf,
   saveLink,
-  WITHOUT_TRIAL,
+  withDeployed,
   withoutRetry,
   withoutComparison,
   withRetry,
@@ -47,17 +39,11 @@ import {
 const NOT_LINKED = refused('not_found', 'it follows no repository; task-org git ls lists those that do');
 const Target = { stack: StackName, stamp: Whole() };
 
+/** Refuses a command for an unknown stack, or one whose `stamp` shows that it was made for an earlier state of the link. */
 function withLink(change: Change, target: { stack: string; stamp?: number }, run: (link: Link) => ApplyResult) {
   const link = links.get(change.state, target.stack);
   if (link === undefined) return NOT_LINKED;
   return link.stamp === (target.stamp ?? link.stamp) ? run(link) : refused('stale', 'its link was changed meanwhile');
-}
-
-/** The link once the stack runs `deployed`. */
-function withDeployed(before: Link, deployed: Deployed): Link {
-  const { approval: _, ...link } = withoutComparison(before);
-  const failed = link.failed.filter((digest) => digest !== deployed.digest);
-  return { ...link, deployed, failed, state: 'deployed', reason: '', isClaimed: true };
 }
 
 /** Records the result of a comparison that deploys nothing. Without `revision`, the comparison is repeated. */
@@ -92,6 +78,16 @@ function audit(change: Change, stack: string, { repository, latest, approval }: 
   appendAudit.apply(change, { entries: [entry] });
 }
 
+/** The link once an update has begun to deploy `after`. `follow-update.ts` records how it ends. */
+const withAttempt = (link: Link, update: number, after: Deployed): Link => ({
+  ...withoutComparison(link),
+  ...(link.attempt && { earlierAttempt: link.attempt }),
+  attempt: { update, after, ...(link.deployed && { before: link.deployed }) },
+  isClaimed: true,
+  state: 'deploying',
+  reason: '',
+});
+
 /** Deploys a stack's latest inputs and marks its link in one entry, so that no master deploys them a second time. */
 export const deployCommit = defineCommand({
   name: 'git.deploy',
@@ -115,21 +111,9 @@ export const deployCommit = defineCommand({
       if (!result.ok) return result;
       const link = { ...before, notes };
       const begun = activeUpdates.get(state, stack);
-      const attempt = begun && { update: begun.id, after, ...(link.deployed && { before: link.deployed }) };
-      saveLink(
-        change,
-        stack,
-        attempt && begun.edit?.id === deployment.id
-          ? {
-              ...withoutComparison(link),
-              ...(link.attempt && { earlierAttempt: link.attempt }),
-              attempt,
-              isClaimed: true,
-              state: 'deploying',
-              reason: '',
-            }
-          : { ...withDeployed(link, after), comparedRevision: revisionOf(state, stack) },
-      );
+      // Files that change no container are deployed at once, even if an update was requested.
+      if (begun?.edit?.id === deployment.id) saveLink(change, stack, withAttempt(link, begun.id, after));
+      else saveLink(change, stack, { ...withDeployed(link, after), comparedRevision: revisionOf(state, stack) });
       audit(change, stack, link);
       return OK;
     }),
@@ -150,7 +134,9 @@ export const approve = defineCommand({
       const answered = [...new Set([...(link.approval?.answered ?? []), ...(link.questions ?? []).map(digestOf)])];
       saveLink(change, stack, {
         ...withoutComparison(link),
-        ...{ state: 'pending', reason: '', failed: link.failed.filter((one) => one !== link.latest.digest) },
+        state: 'pending',
+        reason: '',
+        failed: link.failed.filter((one) => one !== link.latest.digest),
         approval: { ...link.approval, ...choices, by, answered: answered.slice(-2 * GIT_LIMITS.questions) },
       });
       return OK;
@@ -181,7 +167,7 @@ export const unlink = defineCommand({
     }),
 });
 
-/** `cluster restore` imports links before their repository. An update of the exported cluster means nothing here. */
+/** `cluster restore` imports links before their repository. Updates and approvals of the exported cluster are dropped. */
 export const importLink = defineCommand({
   name: 'git.import-link',
   since,
@@ -191,73 +177,3 @@ export const importLink = defineCommand({
     return OK;
   },
 });
-
-/** Follows the link's update to its end, and also a rollback that a person requests later. */
-function followUpdate(change: Change, stack: string, link: Link, update: Update): void {
-  const { after, before } = link.attempt ?? {};
-  if (after === undefined) return;
-  if (isUnderWay(update)) {
-    // After a later commit that changed no container, a rollback takes that commit back too.
-    const attempt = { ...link.attempt, update: update.id, after: link.deployed ?? after };
-    const undone = link.deployed && link.deployed.digest !== after.digest ? [after.digest] : [];
-    const failed = [...new Set([...link.failed, ...undone])].slice(-GIT_LIMITS.failedDigests);
-    if (link.state !== 'deploying')
-      saveLink(change, stack, { ...withoutComparison(link), attempt, failed, state: 'deploying' });
-    return;
-  }
-  if (link.state !== 'deploying') return;
-  const isInPlace = update.applied !== undefined && update.rollback === undefined;
-  const hasFailed = !update.isPostponed && !(isInPlace && update.state !== 'paused');
-  const { deployed: _, earlierAttempt, ...rest } = link;
-  const deployed = isInPlace ? after : before;
-  const failed = [...new Set([...link.failed, ...(hasFailed ? [after.digest] : [])])].slice(-GIT_LIMITS.failedDigests);
-  const undoable = update.applied === undefined && earlierAttempt && { attempt: earlierAttempt };
-  const next: Link = { ...rest, ...(deployed && { deployed }), ...undoable, failed };
-  const settled = { comparedRevision: revisionOf(change.state, stack) };
-  const isOpen = update.isPostponed || (update.state === 'superseded' && isInPlace);
-  const isLatest = link.latest.digest === after.digest;
-  if (isLatest && update.isAfterError)
-    saveLink(change, stack, withRetry({ ...next, ...settled }, update.reason, change.at));
-  else if (isLatest && update.trial?.outcome === 'not-tried')
-    saveLink(change, stack, {
-      ...next,
-      ...settled,
-      state: 'held',
-      reason: '',
-      questions: [update.reason, WITHOUT_TRIAL],
-    });
-  else if (!isLatest || isOpen) saveLink(change, stack, followLatest(next));
-  else if (hasFailed)
-    saveLink(change, stack, { ...next, ...settled, state: 'failed', reason: fitted(outcomeOf(update)) });
-  else saveLink(change, stack, { ...withDeployed(next, after), ...settled });
-}
-
-function outcomeOf({ state, reason, rollback, applied }: Update): string {
-  const withData = rollback?.withData && applied?.backups.length ? ', with the data from before' : '';
-  if (state === 'skipped') return `nothing was changed: ${reason}`;
-  return state === 'paused' ? `its update is paused: ${reason}` : `it was rolled back${withData}: ${reason}`;
-}
-
-const UPDATE_KEY = new RegExp(`^(?:${activeUpdates.prefix}|${stackUpdates.prefix})/(.*)`);
-
-export const outcomeHook: ApplyHook = {
-  since,
-  run: (change, command) => {
-    const { state } = change;
-    if (links.all(state).size === 0) return;
-    const changed = new Set([...change.puts.keys()].flatMap((key) => UPDATE_KEY.exec(key)?.[1] ?? []));
-    for (const stack of [...changed].sort()) {
-      const link = links.get(state, stack);
-      const all = [activeUpdates.get(state, stack), ...endedUpdates(state, stack)];
-      const update = link && all.find((one) => one !== undefined && one.id === link.attempt?.update);
-      if (link && update) followUpdate(change, stack, link, update);
-    }
-    if (command.type !== 'feature' || command.name !== removeStack.name) return;
-    const { name } = command.body as { readonly name: string };
-    const removed = links.get(state, name);
-    if (removed === undefined) return;
-    const { approval: _, ...link } = removed;
-    if (link.isMissing) links.delete(change, name);
-    else saveLink(change, name, { existed: true, ...(link.state === 'failed' ? link : followLatest(link)) });
-  },
-};

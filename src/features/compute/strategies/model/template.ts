@@ -3,12 +3,21 @@ import { didYouMean } from '#model/suggest.ts';
 import { EXPRESSION } from '#model/parameters.ts';
 import type { Reference } from './records.ts';
 
-// `${parameter}` is filled in when an architecture is configured. `${entity.field}` becomes a placeholder, which the replica's
-// machine fills in at each start. `$${` is a literal `${`.
+// The expressions in an architecture's text. A reference such as `${db.host}` is replaced in three steps:
+//
+// 1. `fillIn` replaces each `${parameter}` by its value, and each reference by a marker. The marker has no `$`, so it passes unchanged
+//    through readers that have variables of their own, such as Compose's.
+// 2. Once all entities are known, `mapMentions` replaces each marker by a placeholder, which names the instance, entity and port.
+//    The task is stored with the placeholders.
+// 3. At each start, the replica's machine replaces them by the present values, with `resolvePlaceholders`.
+//
+// `$${` stands for a literal `${`.
 
-const MENTION = /^(?:([a-z0-9-]+)\.)?([\w-]+)\.(host|port|address|addresses|output)(?::(\d{1,5}))?$/;
-/** Plain text to both YAML and the shell. */
-const MARKED = /task-org-ref~([^~]*)~/g;
+/** The syntax of a reference: [AUXILIARY.]ENTITY.FIELD[:PORT] */
+const MENTION =
+  /^(?:(?<auxiliary>[a-z0-9-]+)\.)?(?<entity>[\w-]+)\.(?<field>host|port|address|addresses|output)(?::(?<port>\d{1,5}))?$/;
+/** Neither YAML nor the shell gives these characters a meaning. */
+const MARKER = /task-org-ref~([^~]*)~/g;
 const PLACEHOLDER = /\{\{task-org-value:([^{}:]*):(\w+)\}\}/g;
 
 /** In `dataPart`, this stands for the replica's number. */
@@ -25,39 +34,43 @@ export interface Mention {
   readonly port: number | undefined;
 }
 
-const mark = (expression: string): string => `task-org-ref~${expression}~`;
+const markerOf = (expression: string): string => `task-org-ref~${expression}~`;
 
-/** Marks the references and leaves all else, for text whose variables another reader fills in. */
+/** Replaces only the references by markers, in text whose other variables another reader fills in. */
 export const markReferences = (text: string): string =>
   text.replace(EXPRESSION, (all, expression?: string) =>
-    MENTION.test(expression ?? '') ? mark(expression ?? '') : all,
+    expression !== undefined && MENTION.test(expression) ? markerOf(expression) : all,
   );
 
 export interface DraftIssue extends FieldIssue {
-  /** It names a parameter or an entity that does not exist, which no value of a parameter changes. */
+  /** The text names a parameter or an entity that does not exist, so the issue remains whatever values the parameters get. */
   readonly isUnknownName?: boolean;
 }
 
-/** Fills in the parameters and marks the references. */
+function describeUnknown(expression: string, parameters: Iterable<string>): string {
+  const problem = expression.includes('.')
+    ? 'is not a reference: expected ENTITY.address, .addresses, .host, .port or .output'
+    : `is not a parameter${didYouMean(expression, parameters)}: declare it under parameters`;
+  return `\${${expression}} ${problem}, or write $\${${expression}} for the text itself`;
+}
+
+/** Replaces parameters by their values and references by markers. Any other expression stays, and is added to `issues`. */
 export function fillIn(text: string, path: string, values: ReadonlyMap<string, string>, issues: DraftIssue[]): string {
   return text.replace(EXPRESSION, (all, expression?: string) => {
     if (expression === undefined) return '${';
-    if (MENTION.test(expression)) return mark(expression);
+    if (MENTION.test(expression)) return markerOf(expression);
     if (`$${expression}` === SLOT_VARIABLE && path.endsWith('.dataPart')) return SLOT_VARIABLE;
     const value = values.get(expression);
-    const problem = expression.includes('.')
-      ? 'is not a reference: expected ENTITY.address, .addresses, .host, .port or .output'
-      : `is not a parameter${didYouMean(expression, values.keys())}: declare it under parameters`;
     if (value === undefined)
-      issues.push({ path, message: `${all} ${problem}, or write $${all} for the text itself`, isUnknownName: true });
+      issues.push({ path, message: describeUnknown(expression, values.keys()), isUnknownName: true });
     return value ?? all;
   });
 }
 
-/** Replaces each marked reference. */
+/** Replaces each marker by what `map` returns for its reference. */
 export const mapMentions = (text: string, map: (mention: Mention) => string): string =>
-  text.replace(MARKED, (all, expression: string) => {
-    const [, auxiliary, entity, field, port] = MENTION.exec(expression) ?? [];
+  text.replace(MARKER, (all, expression: string) => {
+    const { auxiliary, entity, field, port } = MENTION.exec(expression)?.groups ?? {};
     if (entity === undefined) return all;
     return map({
       text: `\${${expression}}`,
@@ -68,17 +81,23 @@ export const mapMentions = (text: string, map: (mention: Mention) => string): st
     });
   });
 
+/** Identifies the value that a reference needs. References that differ only in their field share it. */
 export const referenceKey = ({ instance, entity, port, replicas }: Reference): string =>
   `${instance}/${entity}/${port ?? 'output'}${replicas ? `/${replicas}` : ''}`;
 
 export const placeholder = (reference: Reference, field: Field): string =>
   `{{task-org-value:${referenceKey(reference)}:${field}}}`;
 
-/** `values`: by `referenceKey`, an output, HOST:PORT, or a list of those. */
+/**
+ * `values` has an entry for each `referenceKey`: an entity's output, its HOST:PORT, or a list of its replicas' addresses.
+ * A placeholder without an entry stays in the text.
+ */
 export const resolvePlaceholders = (text: string, values: ReadonlyMap<string, string>): string =>
   text.replace(PLACEHOLDER, (all, key: string, field: string) => {
     const value = values.get(key);
     if (value === undefined) return all;
     const colon = value.lastIndexOf(':');
-    return field === 'host' ? value.slice(0, colon) : field === 'port' ? value.slice(colon + 1) : value;
+    if (field === 'host') return value.slice(0, colon);
+    if (field === 'port') return value.slice(colon + 1);
+    return value;
   });

@@ -27,30 +27,28 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
 import type { PathRequest, ReplacedPath, SwitchRequest } from './schemas.ts';
 
-// The peer's side of `offsite restore`. Everything arrives while the tasks still run, and no record names it. One command then
-// switches the data, so a failure or a client that leaves before it changes nothing.
+// The peer's side of a restore from off-site. The snapshots are downloaded while the tasks still run, and no record refers to them yet.
+// The tasks are then stopped, and one `backup.import` makes the snapshots their newest backups. Until that command is committed, a
+// failure or a client that disconnects changes nothing. README.md lists the steps.
 
+/** Replaces whole data sets by snapshots that the client has put on this machine. */
 export async function switchData(
   ctx: WriterContext,
   { stack, sets, dryRun }: SwitchRequest,
   signal: AbortSignal,
 ): Promise<ReplacedData> {
-  const { slots, tasks } = await prepare(ctx, sets, stack);
+  const { slots, tasks } = await checkRestorable(ctx, sets, stack);
   if (dryRun) return { items: [] };
-  const storeAll = async (): Promise<StagedBackup[]> => {
-    const stored: StagedBackup[] = [];
-    for (const [i, one] of sets.entries()) {
-      const { files, sizeBytes } = ctx.blobs.foreign.snapshots.get(one.root);
-      stored.push({
-        ...one,
-        files,
-        sizeBytes,
-        holders: await storeCopies(ctx, slots[i] as SlotData, one.root, signal),
-      });
+  const sendToHolders = async (): Promise<StagedBackup[]> => {
+    const backups: StagedBackup[] = [];
+    for (const [i, snapshot] of sets.entries()) {
+      const { files, sizeBytes } = ctx.blobs.foreign.snapshots.get(snapshot.root);
+      const holders = await storeCopies(ctx, slots[i] as SlotData, snapshot.root, signal);
+      backups.push({ ...snapshot, files, sizeBytes, holders });
     }
-    return stored;
+    return backups;
   };
-  const targets = await storeAll();
+  const targets = await sendToHolders();
   return await replaceData(ctx, {
     what: `off-site restore of ${stack === undefined ? sets.map(({ set }) => set).join(', ') : `stack ${stack}`}`,
     kind: 'restore',
@@ -59,59 +57,70 @@ export async function switchData(
     targets,
     readsData: false,
     ...(stack !== undefined && { stack: { isOneInstant: new Set(sets.map(({ at }) => at)).size === 1 } }),
-    // The second round sends nothing new. It renews the holders' pins, which last only minutes without a record.
-    stage: async () => commit(ctx, await storeAll(), signal),
+    // Holders keep data that no record refers to for only a few minutes, and stopping the tasks may take longer. Sending it again
+    // renews that time, and transfers only what they have dropped.
+    stage: async () => importCommands(ctx, await sendToHolders(), signal),
   });
 }
 
-/** Replaces one path by that of a snapshot, which `load` puts on this machine. The path is printable. */
+/**
+ * Replaces one file or folder of a data set by its version in a snapshot. The new backup is the task's newest one with that path
+ * exchanged. `load` downloads the path, which it gets in its printable form, and returns the root of a snapshot that has it.
+ */
 export async function replacePath(
   ctx: WriterContext,
-  { set, path: given, dryRun }: Omit<PathRequest, 'root'>,
+  { set, path, dryRun }: Omit<PathRequest, 'root'>,
   load: (path: string) => Promise<{ readonly root: ChunkId }>,
   signal: AbortSignal,
 ): Promise<ReplacedPath> {
   const { paths } = ctx.blobs;
-  const query = { path: inBackup(undefined, given), deletes: true };
-  const { slots, tasks } = await prepare(ctx, [{ set }], undefined);
+  const query = { path: inBackup(undefined, path), deletes: true };
+  const { slots, tasks } = await checkRestorable(ctx, [{ set }], undefined);
   const [slot] = slots;
   if (slot?.task === undefined) throw new TaskOrgError('not_found', `no task has the data ${set}`);
+  // This throws if the path is in none of the task's volumes.
   await partsIn(ctx, slot, signal, query.path);
   return await paths.writing(async () => {
     const source = paths.of({ ...(await load(query.path)), holders: [] });
-    const unsaved = dryRun ? await refreshNewest(ctx, slot) : [];
+    // The plan compares with the newest backup, so a preview first brings that up to date.
+    const backupWarnings = dryRun ? await refreshNewest(ctx, slot) : [];
     let plan: PathPlan = await planOnNewest(ctx, slot, source, query, signal);
-    // The restore also rewrites the files that this finds.
+    // A file that the disk has damaged looks unchanged in the backup. Reading the files finds it, and the restore then rewrites it.
     const present = await readPresentFiles(ctx, slot, [{ path: query.path, source }], { delete: true }, signal);
-    const { differing, unread } = present.fields;
     if (dryRun) {
-      const onDisk = differing?.count ? describeDiffering(differing) : unread;
-      const warnings = [...unsaved, ...(onDisk === undefined ? [] : [onDisk]), ...plan.warnings];
-      plan = withPresentFiles({ ...plan, warnings }, present);
-      return { items: [], plan, cost: await costOfPath(ctx, set, plan) };
+      const warnings = [...backupWarnings, ...warningsAbout(present.fields), ...plan.warnings];
+      const preview = withPresentFiles({ ...plan, warnings }, present);
+      return { items: [], plan: preview, cost: await costOfPath(ctx, set, preview) };
     }
+
     // The snapshot may hold more than the path.
     const changes = [{ ...query, root: await paths.call('extract', [source], query, signal) }];
-    const target = { set, ...(await graftOntoNewest(ctx, slot, changes, signal)) };
+    const combineWithNewest = async () => ({ set, ...(await graftOntoNewest(ctx, slot, changes, signal)) });
     const replaced = await replaceData(ctx, {
       what: `off-site restore into ${set}`,
       kind: 'restore',
       stop: stopWavesKeepingEnded(tasks),
       sets: [set],
-      targets: [target],
+      targets: [await combineWithNewest()],
       readsData: true,
+      // Stopping the task has made a final backup, whose other files must be kept.
       stage: async () => {
-        const grafted = await graftOntoNewest(ctx, slot, changes, signal);
-        plan = grafted.plan;
-        return commit(ctx, [{ set, ...grafted }], signal);
+        const backup = await combineWithNewest();
+        plan = backup.plan;
+        return importCommands(ctx, [backup], signal);
       },
     });
     return { ...replaced, plan: withPresentFiles(plan, present) };
   });
 }
 
-/** Refuses what can be foreseen. Returns the data sets in their order, and the tasks to stop. */
-async function prepare(
+function warningsAbout({ differing, unread }: Awaited<ReturnType<typeof readPresentFiles>>['fields']): string[] {
+  if (differing?.count) return [describeDiffering(differing)];
+  return unread === undefined ? [] : [unread];
+}
+
+/** Throws if the import would be refused, so that no task is stopped in vain. Returns the slots in the order of `sets`, and the tasks to stop. */
+async function checkRestorable(
   { driver }: WriterContext,
   sets: Parameters<typeof importRefusal>[1],
   stack: string | undefined,
@@ -131,7 +140,8 @@ async function prepare(
   return { slots, tasks };
 }
 
-function commit(ctx: WriterContext, sets: readonly StagedBackup[], signal: AbortSignal): Command[] {
+/** This is the last point at which a client that disconnects cancels the restore. */
+function importCommands(ctx: WriterContext, sets: readonly StagedBackup[], signal: AbortSignal): Command[] {
   signal.throwIfAborted();
   return [importCommand(metaOf(ctx), sets)];
 }

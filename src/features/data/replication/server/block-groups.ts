@@ -1,33 +1,53 @@
 import { BYTES_PER_INODE, MAX_VOLUME_BYTES } from '#model/task-replication.ts';
 import { BLOCK_BYTES } from '../core/messages.ts';
 
-// Converts between a volume's size and the blocks of its file system. The size includes inode tables of 1/64, as ext4 makes them by
-// default. Larger tables come on top, so that a size holds the same data in a volume of any release. Unused tables are holes in the image.
+// Converts between a volume's size and the number of blocks of its ext4 file system.
+//
+// ext4 divides its blocks into groups, and each group has a table of inodes. By default, that table takes 1/64 of the group, and a
+// volume's size includes that much. New volumes have more inodes. The extra blocks of their tables are added to the size, so that a size
+// holds the same data in a volume of any release. They cost no disk space until they are used, because the image is sparse.
 
 export const INODE_BYTES = 256;
+/** A group's bitmap fills one block, and has one bit for each block of the group. */
 const GROUP_BLOCKS = 8 * BLOCK_BYTES;
 const DEFAULT_TABLE_BLOCKS = GROUP_BLOCKS / 64;
-/** Upper bounds on a group's bitmaps, its backup of the superblock and the descriptors, and the few free blocks that it must have. */
-const BACKUP_BLOCKS = { perGroup: 64, most: 2112 };
+/**
+ * Beside its inode table, a group needs bitmaps, a few free blocks, and a backup of the superblock and of all groups' descriptors.
+ * That backup grows with the number of groups. These are upper bounds on the sum.
+ */
+const OVERHEAD_BLOCKS = { perGroup: 64, most: 2112 };
 const MAX_BLOCKS = MAX_VOLUME_BYTES / BLOCK_BYTES;
 
-/** Growth repeats the number of the first group, so a volume that is smaller than one group gets that of a whole one too. */
+/**
+ * The inodes of each group of a new volume. A volume that is smaller than one group gets as many, because the groups that a resize adds
+ * have the same number as the first.
+ */
 export const GROUP_INODES = (GROUP_BLOCKS * BLOCK_BYTES) / BYTES_PER_INODE;
 
 export const groupsOf = (blocks: number): number => Math.ceil(blocks / GROUP_BLOCKS);
 
-const extraBlocksOf = (groupInodes: number): number =>
+/** The blocks by which a group's inode table is larger than the default one. */
+const extraTableBlocks = (groupInodes: number): number =>
   Math.max(0, (groupInodes * INODE_BYTES) / BLOCK_BYTES - DEFAULT_TABLE_BLOCKS);
 
+/** e2fsprogs drops a last group that is too small for its metadata, and mke2fs would then make the other groups smaller. */
+const smallestLastGroup = (groups: number): number =>
+  DEFAULT_TABLE_BLOCKS + Math.min(OVERHEAD_BLOCKS.most, OVERHEAD_BLOCKS.perGroup * groups);
+
+/** The number of blocks to ask mke2fs or resize2fs for. */
 export function blocksFor(sizeBytes: number, groupInodes: number): number {
-  const [blocks, extra] = [Math.floor(sizeBytes / BLOCK_BYTES), extraBlocksOf(groupInodes)];
-  const [wholeGroups, rest] = [Math.floor(blocks / (GROUP_BLOCKS - extra)), blocks % (GROUP_BLOCKS - extra)];
-  // e2fsprogs leaves out a last group that has no room for its tables, and mke2fs would then make the other groups smaller.
-  const least = DEFAULT_TABLE_BLOCKS + Math.min(BACKUP_BLOCKS.most, BACKUP_BLOCKS.perGroup * (wholeGroups + 1));
-  const last = rest === 0 ? 0 : extra + Math.max(rest, least);
-  return Math.min(MAX_BLOCKS, wholeGroups * GROUP_BLOCKS + last);
+  const sizeBlocks = Math.floor(sizeBytes / BLOCK_BYTES);
+  const extraBlocks = extraTableBlocks(groupInodes);
+  const sizeBlocksPerGroup = GROUP_BLOCKS - extraBlocks;
+  const wholeGroups = Math.floor(sizeBlocks / sizeBlocksPerGroup);
+  const remainder = sizeBlocks % sizeBlocksPerGroup;
+  const lastGroupBlocks = remainder === 0 ? 0 : extraBlocks + Math.max(remainder, smallestLastGroup(wholeGroups + 1));
+  return Math.min(MAX_BLOCKS, wholeGroups * GROUP_BLOCKS + lastGroupBlocks);
 }
 
-/** A file system that fills the device has the largest size, because it cannot grow. */
-export const sizeBytesOf = (blocks: number, groupInodes: number): number =>
-  (blocks === MAX_BLOCKS ? blocks : blocks - groupsOf(blocks) * extraBlocksOf(groupInodes)) * BLOCK_BYTES;
+/** The size of a volume whose file system has this many blocks. */
+export function sizeBytesOf(blocks: number, groupInodes: number): number {
+  // A file system that fills the device cannot grow, so it counts as having the largest size.
+  if (blocks === MAX_BLOCKS) return MAX_VOLUME_BYTES;
+  return (blocks - groupsOf(blocks) * extraTableBlocks(groupInodes)) * BLOCK_BYTES;
+}
