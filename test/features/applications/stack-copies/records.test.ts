@@ -312,6 +312,18 @@ describe('the judgement of a copy', () => {
       ['db unprepared', 'final'],
     ],
     [
+      'data that could not be restored at the first try',
+      { db: { state: 'backoff', startedAt: null } },
+      19_000,
+      ['db starting'],
+    ],
+    [
+      'data that cannot be restored',
+      { db: { state: 'backoff', startedAt: null }, app: waiting },
+      20_000,
+      ['db unprepared', 'app starting', 'final'],
+    ],
+    [
       'a container that cannot be created',
       { db: { state: 'failed', startedAt: null } },
       20_000,

@@ -76,6 +76,8 @@ function examine(observer: Observer, task: TaskRecord, slot: SlotRecord): Findin
   if (fact?.state === 'running') return found(fact.health === 'unhealthy' ? 'unhealthy' : 'checking', restarted + text);
   if (fact?.state === 'failed' && hasLasted('refused', CRASH_GRACE_MS))
     return found(cause ? 'unprepared' : 'blocked', error || text);
+  // Its machine retries such a start without end, for example if the backup is damaged.
+  if (fact?.state === 'backoff' && !hasRun && hasLasted('refused', CRASH_GRACE_MS)) return found('unprepared', text);
   const isCrashing = fact?.state === 'backoff' && hasLasted('crashing', CRASH_GRACE_MS) && restarts >= CRASHES;
   return found(isCrashing ? 'crashing' : 'starting', text);
 }
