@@ -44,7 +44,7 @@ function explainFreezes(client: ApiClient, task: string, slot: number, signal: A
   async function check(): Promise<void> {
     const { name, slots } = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(task)}`, signal);
     const isFrozen = slots.some((one) => one.slot === slot && replicaCauseOf(one)?.kind === 'frozen');
-    const text = `${name} is frozen, so the command waits until the master renews its lease. For the reason: task-org why ${name}`;
+    const text = `${name} is frozen, because its lease has expired. The command waits, and fails if the replica is replaced. See task-org why ${name}`;
     if (isFrozen && !wasFrozen) process.stderr.write(`${escapeLine(text)}\n`);
     wasFrozen = isFrozen;
   }

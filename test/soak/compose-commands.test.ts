@@ -151,11 +151,11 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     expect(await sh('c cp Dockerfile db:/data/fenced 2>&1 || true', 'ours', 2)).toMatch(
       /lost its lease.*nothing was written/,
     );
-    await sh('(c exec db true >waiting 2>&1 </dev/null &)', 'ours', 2);
-    await expect
-      .poll(() => sh('cat waiting', 'ours', 2))
-      .toMatch(/^ours-db is frozen, so the command waits .*task-org why ours-db\n$/);
+    const waiting = sh('c exec db touch /data/fenced 2>waiting || echo failed', 'ours', 2);
+    await expect.poll(() => sh('cat waiting', 'ours', 2)).toMatch(/^ours-db is frozen, .*task-org why ours-db\n$/);
     await lab.heal();
+    // The master has replaced the replica meanwhile, so it is killed without being thawed.
+    expect(await waiting).toMatch(/failed\n$/);
     await expect.poll(() => sh('c exec db ls /data'), { timeout: 90_000, interval: 500 }).toContain('big');
     expect(await inDb('ls /data')).not.toContain('fenced');
   });
