@@ -70,7 +70,7 @@ export function createCatchUp(deps: {
     const { index, term, membership, epoch, pairs } = await decodeSnapshot(stream.source, peer.state().catalog);
     if (index < effect.index)
       throw new TaskOrgError('refused', 'the snapshot offered is older than the one announced', { retryable: true });
-    if ((epoch ?? '') !== (peer.stamp().epoch ?? ''))
+    if ((epoch ?? '') !== (peer.epochField().epoch ?? ''))
       throw new TaskOrgError('refused', 'the snapshot offered is of another epoch of the cluster', { retryable: true });
     await persistence.exclusive(() => store.installSnapshot({ index, term, membership, pairs: asyncOf(pairs) }));
     log.info({ from: effect.from, index, pairs: pairs.length }, 'snapshot installed');
@@ -110,7 +110,7 @@ export function createCatchUp(deps: {
       );
       const prevTerm = peer.termAt(logIndex(from - 1));
       const range = prevTerm === undefined ? { prevTerm: 0, entries: [] } : { prevTerm, entries };
-      const message = { prevIndex: logIndex(from - 1), ...range, commit, ...peer.stamp() };
+      const message = { prevIndex: logIndex(from - 1), ...range, commit, ...peer.epochField() };
       return encodeGossip({ topic: 'log', message });
     },
     serveSnapshot: async (to, stream) => {
@@ -135,7 +135,8 @@ export function createCatchUp(deps: {
     const term = peer.termAt(index) ?? view.term;
     // The voters at this index, not the newest: an uncommitted change may still be undone.
     const membership = peer.membershipAt(index);
-    for (const part of encodeSnapshot({ ...peer.stamp(), index, term, membership }, pairs)) await stream.write(part);
+    for (const part of encodeSnapshot({ ...peer.epochField(), index, term, membership }, pairs))
+      await stream.write(part);
     await stream.end();
   }
 }

@@ -7,7 +7,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { frame, splitFrames } from '#model/framing.ts';
 import { logIndex } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
-import { checker, EpochStamp, IndexSchema, TermSchema } from '#model/record-schemas.ts';
+import { checker, OptionalEpochId, IndexSchema, TermSchema } from '#model/record-schemas.ts';
 import { checkStatePair, KERNEL_CATALOG } from '#core/state/catalog.ts';
 import { MembershipSchema } from '#model/message-schemas.ts';
 
@@ -29,7 +29,7 @@ const Header = Type.Object({
   index: IndexSchema,
   term: TermSchema,
   membership: Type.Object(MembershipSchema.properties),
-  epoch: EpochStamp,
+  epoch: OptionalEpochId,
 });
 const checkHeader = checker(Header);
 

@@ -9,7 +9,7 @@ import {
   checker,
   checkerByType,
   Closed,
-  EpochStamp,
+  OptionalEpochId,
   GenerationSchema,
   IncarnationSchema,
   IndexSchema,
@@ -89,7 +89,7 @@ export const LogEntrySchema = Closed({
 const entries = { entries: list(LogEntrySchema, LIMITS.appendEntries) } as const;
 /** Consensus messages carry the epoch of a recovered cluster: logs of different epochs never mix. */
 const raft = <const T extends string, P extends Record<string, TSchema>>(type: T, fields: P) =>
-  define(type, { ...fields, epoch: EpochStamp });
+  define(type, { ...fields, epoch: OptionalEpochId });
 export const RAFT_MESSAGES = {
   'vote-request': raft('vote-request', {
     term: TermSchema,
@@ -144,7 +144,7 @@ const CommittedEntriesSchema = Closed({
   prevTerm: TermSchema,
   ...entries,
   commit: IndexSchema,
-  epoch: EpochStamp,
+  epoch: OptionalEpochId,
 });
 export type CommittedEntries = TypeOf<typeof CommittedEntriesSchema>;
 

@@ -118,8 +118,8 @@ export const EpochId = Str(128);
 export const Epoch = Whole(0, 999_999_999);
 export const EpochIds = Type.Array(EpochId, { maxItems: LIMITS.epochs });
 export const NodeList = Type.Array(NodeIdSchema, { maxItems: LIMITS.peers });
-/** Stamp of consensus messages; absent where the cluster was never recovered. */
-export const EpochStamp = Type.Optional(EpochId);
+/** The epoch of a consensus message; absent where the cluster was never recovered. */
+export const OptionalEpochId = Type.Optional(EpochId);
 
 export const ExitCode = Null(Type.Integer({ minimum: -2_147_483_648, maximum: 4_294_967_295 }));
 

@@ -36,14 +36,14 @@ export interface TimeWindow {
 export function timeFilter({ since, until, timestamps }: TimeWindow): (line: string) => string | undefined {
   let isInside = false;
   return (line) => {
-    const [stamp = ''] = line.split(' ', 1);
-    const at = parseDate(stamp, LOG_TIMES);
+    const [timestamp = ''] = line.split(' ', 1);
+    const at = parseDate(timestamp, LOG_TIMES);
     // Without a time, it is the rest of a very long line.
     if (at === undefined) return isInside ? line : undefined;
     isInside = at >= (since ?? 0) && (!until || at <= until);
     if (!isInside) return undefined;
     // The engine repeats the timestamp for every 16 KiB of a line.
-    return timestamps ? line : line.replaceAll(`${stamp} `, '');
+    return timestamps ? line : line.replaceAll(`${timestamp} `, '');
   };
 }
 

@@ -17,11 +17,11 @@ export function keepVolumeRecords(world: World, degradedShare: number): void {
   function open(machine: Machine, { spec, slot }: DesiredReplica): void {
     const set = dataSetOf(spec.name, slot);
     const propose = (name: string, body: object, then: () => void): void => {
-      const stamp = { by: machine.id, at: wallMs(world.wallNow()) };
+      const meta = { by: machine.id, at: wallMs(world.wallNow()) };
       const command = machine.peer
         ?.state()
         .catalog.commands.get(`replication.${name}`)
-        ?.create(stamp, { set, ...body });
+        ?.create(meta, { set, ...body });
       if (command !== undefined) world.propose(machine, { ...command }, (done) => done.ok && done.result.ok && then());
     };
     const addMembers = (): void => {

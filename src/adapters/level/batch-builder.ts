@@ -58,7 +58,7 @@ export class BatchBuilder {
     this.sync ||= batch.sync || this.voteChanged;
   }
 
-  /** Closes the batch: stamps what it promises. */
+  /** Closes the batch. If the vote has changed, adds and returns its record, with the next sequence number. */
   finish(): VoteRecord | undefined {
     if (!this.voteChanged) return undefined;
     this.tail.sequence++;

@@ -38,15 +38,15 @@ export async function* readReplicaLogs(
     const lines = await shares(dir, at, tail);
     for (const stream of STREAMS)
       yield* history(dir, stream, at.get(stream) ?? 0, lines.get(stream) ?? 0, options.timestamps);
-    const stamps = new Map<Stream, LineStamper>();
-    if (options.timestamps) for (const stream of STREAMS) stamps.set(stream, new LineStamper());
+    const timestampers = new Map<Stream, LineTimestamper>();
+    if (options.timestamps) for (const stream of STREAMS) timestampers.set(stream, new LineTimestamper());
     while (options.follow && !signal.aborted) {
       // Asked before reading: what was written before the end is then certainly read.
       const last = over;
       for (const stream of STREAMS) {
         for await (const data of readOn(fileOf(dir, stream), at, stream)) {
-          const stamp = stamps.get(stream);
-          yield { stream, data: stamp ? stamp.stamp(data, () => new Date()) : data };
+          const timestamper = timestampers.get(stream);
+          yield { stream, data: timestamper ? timestamper.prefix(data, () => new Date()) : data };
         }
       }
       if (last) break;
@@ -111,12 +111,12 @@ async function* history(
     { path, times: timesOf(dir, stream), start: now[0] ?? size, end: size },
   ]) {
     const when = timestamps ? readTimes(part.times) : undefined;
-    const stamper = new LineStamper();
+    const timestamper = new LineTimestamper();
     let offset = part.start;
     for await (const data of readRange(part.path, part.start, part.end)) {
       const base = offset;
       offset += data.length;
-      yield { stream, data: when ? stamper.stamp(data, (i) => timeAt(when, base + i)) : data };
+      yield { stream, data: when ? timestamper.prefix(data, (i) => timeAt(when, base + i)) : data };
     }
   }
 }
@@ -179,10 +179,10 @@ async function lastLines(path: string, size: number, count: number): Promise<num
 }
 
 /** Puts a time before each line; keeps in mind whether the last chunk ended within a line. */
-class LineStamper {
+class LineTimestamper {
   #inLine = false;
 
-  stamp(data: Uint8Array, when: (index: number) => Date): Uint8Array {
+  prefix(data: Uint8Array, when: (index: number) => Date): Uint8Array {
     const parts: Buffer[] = [];
     for (let i = 0; i < data.length; ) {
       const newline = data.indexOf(NEWLINE, i);

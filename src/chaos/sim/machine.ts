@@ -153,7 +153,7 @@ export class Machine {
     const prevTerm = peer.termAt(logIndex(from - 1));
     if (prevTerm === undefined) return undefined;
     const entries = peer.logEntries(logIndex(from), logIndex(Math.min(to, from + 256, commit + 1)));
-    return { prevIndex: logIndex(from - 1), prevTerm, entries, commit, ...peer.stamp() };
+    return { prevIndex: logIndex(from - 1), prevTerm, entries, commit, ...peer.epochField() };
   }
 
   snapshot(): Snapshot | undefined {
@@ -162,6 +162,6 @@ export class Machine {
     const term = index === undefined ? undefined : peer?.termAt(index);
     if (!peer || index === undefined || term === undefined) return undefined;
     const pairs = frozen([...dumpState(peer.state())]);
-    return { index, term, membership: peer.membershipAt(index), pairs, ...peer.stamp() };
+    return { index, term, membership: peer.membershipAt(index), pairs, ...peer.epochField() };
   }
 }

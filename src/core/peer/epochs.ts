@@ -1,7 +1,7 @@
 import type { EpochFact, NodeFacts } from '#model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '#model/ids.ts';
 import type { PeerContext } from './context.ts';
-import type { Stamped } from './types.ts';
+import type { EpochField } from './types.ts';
 
 // An epoch is one history of the log; a forced recovery starts a new one. Logs of different epochs must never mix, so
 // consensus messages carry the epoch's id and other epochs ignore them. A peer whose epoch was superseded archives its
@@ -24,9 +24,9 @@ const REPEAT_MS = 60_000;
 
 export interface Epochs {
   /** The epoch field for consensus messages: empty in a cluster that was never recovered. */
-  stamp(): Stamped;
+  epochField(): EpochField;
   /** False for another epoch's message, or while abstaining. A peer without records adopts the first epoch it sees. */
-  accepts(message: Stamped): boolean;
+  accepts(message: EpochField): boolean;
   /** Whether a peer's facts show it in this epoch, so that it can be counted on to store entries. */
   shares(facts: NodeFacts | undefined): boolean;
   /** The epoch was superseded. A sole voter commits without messages, so it must also stop deciding and granting. */
@@ -158,7 +158,7 @@ export function createEpochs(
       !deps.resumes &&
       ctx.consensus().membership.voters.length === 1 &&
       [...ctx.state().peers.keys()].some((id) => id !== ctx.self && !deps.facts().has(id)),
-    stamp: () => {
+    epochField: () => {
       const epoch = current();
       return epoch === '' ? {} : { epoch };
     },

@@ -260,7 +260,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
         return ctx.emit({ type: 'persist', persistId: effect.persistId, ops: effect.ops });
       case 'send': {
         if (tieBreaker.isIsolated()) return;
-        const { epoch } = epochs.stamp();
+        const { epoch } = epochs.epochField();
         const known = raftMessageFor(facts.all.get(effect.to)?.wireVersion, effect.message);
         const message = epoch === undefined ? known : { ...known, epoch };
         return ctx.emit({ type: 'send', to: effect.to, afterPersist: effect.afterPersist, channel: 'raft', message });
@@ -291,7 +291,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
         return ctx.emit({ type: 'fetch-entries', from: effect.from, to: effect.to, peers });
       }
       case 'publish-committed':
-        return publishCommitted(ctx, { ...effect, ...epochs.stamp() });
+        return publishCommitted(ctx, { ...effect, ...epochs.epochField() });
     }
   }
 
@@ -451,7 +451,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     waiting: () => leaderRole.waiting(),
     replicas: () => localReplicas.facts(),
     /** The epoch field for entries and snapshots that are served to other peers. */
-    stamp: () => epochs.stamp(),
+    epochField: () => epochs.epochField(),
     /** Set while no majority is reachable: since when, and which peer is this partition's caretaker. */
     side: () => caretaking.side(),
     provisionalDecisions: (task: TaskId) => caretaking.decisions(task),

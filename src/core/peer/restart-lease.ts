@@ -55,21 +55,21 @@ export function createRestartLease(ctx: PeerContext, parts: LeaseParts): Restart
     work();
   }
   const confirm = (kind: DeadlineKind): void => attempt(kind, () => ctx.emit({ type: 'confirm-deadlines', kind }));
-  const stamp = () => ({ by: ctx.self, at: ctx.wall() });
+  const meta = () => ({ by: ctx.self, at: ctx.wall() });
 
   function take({ keys, deadline }: NonNullable<typeof wanted>): void {
     if (!isRecorded && restartLeases.get(ctx.state(), id) !== undefined) {
       isRecorded = true;
       extend(keys, deadline);
     }
-    if (!isRecorded) attempt('begin', () => report(beginRestartLease.create(stamp(), { id })));
+    if (!isRecorded) attempt('begin', () => report(beginRestartLease.create(meta(), { id })));
     else if (leases.isExtended()) confirm('extended');
   }
 
   function giveBack(earlier: readonly string[]): void {
     if (confirmed === 'ordinary')
       attempt('end', () => {
-        for (const one of earlier) report(endRestartLease.create(stamp(), { id: one }));
+        for (const one of earlier) report(endRestartLease.create(meta(), { id: one }));
       });
     else if (!leases.hasAdoptedDeadline(ctx.now())) confirm('ordinary');
   }

@@ -41,7 +41,7 @@ export const DEFAULT_PEER_TIMES = {
 } as const satisfies Partial<PeerConfig>;
 
 /** The epoch of a recovered cluster; absent in one that never was. */
-export interface Stamped {
+export interface EpochField {
   readonly epoch?: string;
 }
 

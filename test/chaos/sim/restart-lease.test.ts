@@ -133,18 +133,18 @@ function onTrial(isReplicated: boolean) {
     world.propose(master, { ...command });
     wait(1000);
   };
-  const stamp = { by: master.id, at: wallMs(world.wallNow()) };
+  const meta = { by: master.id, at: wallMs(world.wallNow()) };
   const sha256 = '1'.repeat(64);
   const release = { id: '1.0-a', version: '1.0', records: RECORDS_VERSION };
-  run(storeFile.create(stamp, { sha256, root: 'root', holders: [master.id] }));
-  run(startUpgrade.create(stamp, { release, files: [{ arch: 'x64', format: 'tar', sha256 }], timeoutMs: 120_000 }));
+  run(storeFile.create(meta, { sha256, root: 'root', holders: [master.id] }));
+  run(startUpgrade.create(meta, { release, files: [{ arch: 'x64', format: 'tar', sha256 }], timeoutMs: 120_000 }));
   const victim = world.machines.find(({ id }) => machinesIn(state(), 'preparing').includes(id)) as Machine;
   const step = { id: latestUpgrade(state())?.id ?? 0, node: victim.id, detail: '' };
-  run(setMachine.create(stamp, { ...step, from: 'preparing', state: 'restarting' }));
+  run(setMachine.create(meta, { ...step, from: 'preparing', state: 'restarting' }));
   const stoppedAt = world.now;
   stopCleanly(victim, 'restart', 2000);
   wait(7000);
-  const endTrial = () => run(setMachine.create(stamp, { ...step, from: 'restarting', state: 'failed' }));
+  const endTrial = () => run(setMachine.create(meta, { ...step, from: 'restarting', state: 'failed' }));
   return { ...site, victim, stoppedAt, endTrial };
 }
 

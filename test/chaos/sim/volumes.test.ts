@@ -27,7 +27,7 @@ const FOUND_BY: Record<VolumeDefect, RegExp> = {
   'early-ack': LOST_DATA,
   'stale-promoted': LOST_DATA,
   'uncommitted-removal': LOST_DATA,
-  'write-before-stamp': LOST_DATA,
+  'write-before-mark': LOST_DATA,
   'read-before-checkpoint': LOST_DATA,
   'newcomer-not-awaited': LOST_DATA,
   'old-term-accepted': LOST_DATA,

@@ -3,7 +3,7 @@ import type { ToCopy } from '#features/data/replication/core/messages.ts';
 import {
   DamagedCopy,
   decodeHeader,
-  decodeStamps,
+  decodeMarks,
   decodeSummary,
   encodeHeader,
   encodeSummary,
@@ -39,7 +39,7 @@ function stream<T>(
 
 const TO_COPY: ToCopy[] = [
   { type: 'hello', term: 3 },
-  { type: 'stamps', stamps: [[1, 7]] },
+  { type: 'marks', marks: [[1, 7]] },
   { type: 'write', offset: 4096, length: 4096, period: 7, data: new Uint8Array(4096) },
   { type: 'write', offset: 4096, length: 8192, period: 7, data: undefined },
   { type: 'flush', period: 7, checkpoint: 6, confirmed: 6 },
@@ -73,11 +73,11 @@ const sideFiles: FuzzTarget = {
   ...common,
   name: 'volume-side-files',
   grammar: 'bytes',
-  seeds: [encodeSummary({ imageBytes: 8192, checksumsBytes: 8, extents: [{ extent: 0, crc: 0, stamp: 5 }] })],
+  seeds: [encodeSummary({ imageBytes: 8192, checksumsBytes: 8, extents: [{ extent: 0, crc: 0, period: 5 }] })],
   decode: (bytes) => {
     try {
       decodeSummary(Buffer.from(bytes), crc32(bytes));
-      decodeStamps(Buffer.from(bytes));
+      decodeMarks(Buffer.from(bytes));
       return 'accepted';
     } catch (error) {
       if (error instanceof DamagedCopy) return 'refused';

@@ -41,9 +41,9 @@ export class Copy {
     machine.onDisk(() => {
       if (machine.copy !== this) return;
       if (machine.diskOperations > 0) return this.#load();
-      const { header, stamps } = machine.disk.load();
+      const { header, marks } = machine.disk.load();
       machine.world.oracle.afterLoad(machine.disk);
-      this.state = createCopy(GEOMETRY, header, stamps);
+      this.state = createCopy(GEOMETRY, header, marks);
       for (const message of this.#early.splice(0)) this.receive(message);
     });
   }
@@ -74,11 +74,11 @@ export class Copy {
     const machine = this.#machine;
     const { disk, world } = machine;
     switch (effect.type) {
-      case 'save-stamps':
-        for (const [extent, period] of effect.stamps) disk.stamps.write(extent, period);
+      case 'save-marks':
+        for (const [extent, period] of effect.marks) disk.marks.write(extent, period);
         return machine.onDisk(() => {
-          if (world.defect !== 'write-before-stamp') disk.stamps.sync();
-          this.#post({ type: 'stamps-saved', stamps: effect.stamps });
+          if (world.defect !== 'write-before-mark') disk.marks.sync();
+          this.#post({ type: 'marks-saved', marks: effect.marks });
         });
       case 'write':
         return this.#write(effect.write);
@@ -86,7 +86,7 @@ export class Copy {
         const { writes } = disk.image;
         return machine.onDisk(() => {
           disk.image.sync(writes);
-          disk.stamps.sync();
+          disk.marks.sync();
           if (effect.header === undefined) return this.#post({ type: 'synced' });
           disk.header.write(0, effect.header);
           machine.onDisk(() => {
@@ -118,7 +118,7 @@ export class Copy {
     // The primary retries until there is space.
     machine.slowUntil = Math.max(machine.slowUntil, machine.fullUntil);
     this.writing = write;
-    if (this.state?.isStamping) machine.world.counts.stampedAhead++;
+    if (this.state?.isMarking) machine.world.counts.markedAhead++;
     machine.onDisk(() => {
       this.writing = undefined;
       for (const [block, value, checksum] of blocksOf(write)) machine.writeBlock(block, value, checksum);

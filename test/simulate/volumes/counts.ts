@@ -16,8 +16,8 @@ export const NO_COUNTS = {
   resyncedPieces: 0,
   /** Resyncs that skipped extents because of a bookmark. */
   resumedResyncs: 0,
-  /** Writes that did not wait for stamps which were being saved. */
-  stampedAhead: 0,
+  /** Writes that did not wait for marks which were being saved. */
+  markedAhead: 0,
   healedBlocks: 0,
   moves: 0,
   powerCuts: 0,

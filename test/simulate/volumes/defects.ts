@@ -4,7 +4,7 @@ export const VOLUME_DEFECTS = {
   'early-ack': 'a replica acknowledges a flush when it arrives',
   'stale-promoted': 'a copy that is not in the committed set is promoted',
   'uncommitted-removal': 'the primary stops waiting for a member when it proposes its removal',
-  'write-before-stamp': 'a write does not wait until its stamp is durable',
+  'write-before-mark': 'a write does not wait until its mark is durable',
   'read-before-checkpoint': 'a new primary reads the device before its opening checkpoint',
   'newcomer-not-awaited': 'flushes do not wait for a copy whose membership is proposed',
   'old-term-accepted': 'a copy accepts a primary of an earlier term',

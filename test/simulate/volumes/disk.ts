@@ -59,7 +59,7 @@ class CachedFile<T> {
 
 export class Disk {
   readonly image: CachedFile<number>;
-  readonly stamps: CachedFile<number>;
+  readonly marks: CachedFile<number>;
   readonly header: CachedFile<CopyHeader>;
   /** A block's checksum is the value that was written. Undefined: unknown. */
   readonly checksums: (number | undefined)[];
@@ -69,7 +69,7 @@ export class Disk {
   /** An empty disk, or a snapshot of what is durable on `from`. */
   constructor(from?: Disk) {
     this.image = new CachedFile(from?.image.durable ?? new Array(BLOCKS).fill(0));
-    this.stamps = new CachedFile(from?.stamps.durable ?? new Array(BLOCKS / EXTENT_BLOCKS).fill(0));
+    this.marks = new CachedFile(from?.marks.durable ?? new Array(BLOCKS / EXTENT_BLOCKS).fill(0));
     this.header = new CachedFile(from?.header.durable ?? [EMPTY_HEADER]);
     this.checksums = [...(from?.checksums ?? this.image.durable)];
   }
@@ -91,18 +91,18 @@ export class Disk {
     return { hash: values.some(Boolean) ? values.join() : '', isDamaged: blocks.some((one) => this.isDamaged(one)) };
   }
 
-  /** A killed server may have left stamps or a header in the page cache, which the core would take for durable. */
-  load(): { header: CopyHeader; stamps: Map<number, number> } {
-    this.stamps.sync();
+  /** A killed server may have left marks or a header in the page cache, which the core would take for durable. */
+  load(): { header: CopyHeader; marks: Map<number, number> } {
+    this.marks.sync();
     this.header.sync();
     const header = this.header.read(0);
-    const stamps = new Map([...this.stamps.cached.entries()].filter(([, period]) => period > 0));
-    for (const [extent, period] of stamps)
+    const marks = new Map([...this.marks.cached.entries()].filter(([, period]) => period > 0));
+    for (const [extent, period] of marks)
       if (period >= header.checkpoint && !isCovered(header.bookmark, [extent, period]))
         this.checksums.fill(undefined, extent * EXTENT_BLOCKS, (extent + 1) * EXTENT_BLOCKS);
-    return { header, stamps };
+    return { header, marks };
   }
   cutPower(rng: Rng): void {
-    for (const file of [this.image, this.stamps, this.header]) file.cutPower(rng);
+    for (const file of [this.image, this.marks, this.header]) file.cutPower(rng);
   }
 }

@@ -86,7 +86,7 @@ const FAULTS: Readonly<Record<string, readonly [weight: number, inject: Fault]>>
   'scrub-part': [
     2,
     ({ rng }, { mount }) => {
-      const extents = [...(mount?.primary?.state?.stamps.keys() ?? [])].filter(() => rng.next() < 0.5);
+      const extents = [...(mount?.primary?.state?.marks.keys() ?? [])].filter(() => rng.next() < 0.5);
       mount?.primary?.post({ type: 'scrub', extents });
     },
   ],

@@ -36,7 +36,7 @@ export class Primary {
         if (message.type !== 'state') return this.#onReply(self, message);
         const config = world.defect === 'no-window' ? { ...world.config, windowBytes: 1e9 } : world.config;
         const own = {
-          stamps: this.#copy.state?.stamps ?? new Map(),
+          marks: this.#copy.state?.marks ?? new Map(),
           own: message,
           hasCrashed: mount.history === undefined && world.rng.next() < 0.5,
           damaged: [],

@@ -27,7 +27,7 @@ export class MachineEpochs {
   /** Of the log that it keeps; '' in a cluster that was never recovered. */
   get current(): string {
     const { peer } = this.#machine;
-    if (peer !== undefined) this.#last = peer.stamp().epoch ?? '';
+    if (peer !== undefined) this.#last = peer.epochField().epoch ?? '';
     return this.#last;
   }
   /** An order to begin an epoch or to join one is not carried out yet. */

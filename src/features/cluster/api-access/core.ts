@@ -140,7 +140,7 @@ function endOutdatedSessions(change: Change): void {
 
 const OptionalId = Type.Optional(TokenRecord.properties.id);
 
-/** Stores a user with a new stamp, and ends all their sessions but `keepSession`. */
+/** Stores a user with a new `stamp`, and ends all their sessions but `keepSession`. */
 function storeUser(change: Change, user: UserRecord, keepSession = ''): void {
   users.put(change, user.name, user);
   const kept = apiTokens.get(change.state, keepSession);
@@ -148,7 +148,7 @@ function storeUser(change: Change, user: UserRecord, keepSession = ''): void {
   endOutdatedSessions(change);
 }
 
-/** Adds a user, or changes the one with the stamp `replaces` and ends all their sessions but `keepSession`. */
+/** Adds a user, or changes the one whose `stamp` is `replaces` and ends all their sessions but `keepSession`. */
 export const putUser = defineCommand({
   name: 'user.put',
   since: USERS_SINCE,
@@ -185,16 +185,16 @@ export const removeUser = defineCommand({
   },
 });
 
-const { name: UserName, stamp: Stamp } = UserRecord.properties;
+const { name: UserName, stamp: RandomId } = UserRecord.properties;
 
-/** Sets or removes the second factor of the user with the stamp `replaces`, and ends all their sessions but `keepSession`. */
+/** Sets or removes the second factor of the user whose `stamp` is `replaces`, and ends all their sessions but `keepSession`. */
 export const setSecondFactor = defineCommand({
   name: 'user.set-second-factor',
   since: SECOND_FACTOR_SINCE,
   schema: Closed({
     name: UserName,
-    replaces: Stamp,
-    stamp: Stamp,
+    replaces: RandomId,
+    stamp: RandomId,
     factor: Type.Optional(SecondFactor),
     keepSession: OptionalId,
   }),
@@ -214,7 +214,7 @@ export const setSecondFactor = defineCommand({
 export const useCode = defineCommand({
   name: 'user.use-code',
   since: SECOND_FACTOR_SINCE,
-  schema: Closed({ name: UserName, attempt: Stamp, code: Type.Union([SecondFactor.properties.lastStep, Str(64)]) }),
+  schema: Closed({ name: UserName, attempt: RandomId, code: Type.Union([SecondFactor.properties.lastStep, Str(64)]) }),
   apply: (change, { name, attempt, code }) => {
     const factor = secondFactors.get(change.state, name);
     if (factor?.lastAttempt === attempt) return OK;

@@ -31,7 +31,7 @@ export class SecondFactors {
     USER_LIMITS.codeGuesses,
     USER_LIMITS.codeGuessWindowMs,
   );
-  /** By user stamp: the last time step that this peer accepted, which the records lack if there was no quorum. */
+  /** By the user's `stamp`: the last time step that this peer accepted, which the records lack if there was no quorum. */
   readonly #usedHere = new Map<string, number>();
 
   constructor(api: ApiContext) {

@@ -138,15 +138,15 @@ export const setMachine = defineCommand({
 const chooseMachine: ControllerStep = (ctx) => {
   const { state, self, isAlive } = ctx;
   const id = latestUpgrade(state)?.id ?? 0;
-  const stamp = { by: self, at: ctx.wall };
+  const meta = { by: self, at: ctx.wall };
   const set = (node: NodeId, from: MachineState, next: MachineState) => ({
-    commands: [setMachine.create(stamp, { id, node, from, state: next, detail: '' })],
+    commands: [setMachine.create(meta, { id, node, from, state: next, detail: '' })],
   });
   // Even a lost one keeps its turn: the release may be what took it down.
   if (machinesIn(state, 'restarting').length > 0) return {};
   const [preparing] = machinesIn(state, 'preparing');
   const waiting = machinesIn(state, 'waiting');
-  if (!preparing && waiting.length === 0) return { commands: [endUpgrade.create(stamp, { id, state: 'done' })] };
+  if (!preparing && waiting.length === 0) return { commands: [endUpgrade.create(meta, { id, state: 'done' })] };
   const wait = waitForUnsure(ctx);
   if (wait) return wait;
   if (preparing) return isAlive(preparing) ? {} : set(preparing, 'preparing', 'waiting');

@@ -50,7 +50,7 @@ export const answerInstallation = (
 export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext, blobs: BlobService): void {
   const { driver } = ctx;
   const { peer } = driver;
-  const stamp = () => ({ by: peer.self, at: ctx.clock.wall() });
+  const meta = () => ({ by: peer.self, at: ctx.clock.wall() });
   const members = () => [...peer.state().peers.values()].sort((a, b) => a.name.localeCompare(b.name));
   const expectSupport = (): void =>
     expectVersion(api, UPGRADE_VERSION, 'an upgrade without SSH', 'run install.sh on each machine this once');
@@ -112,7 +112,7 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
           await pipeline(verified('the upload', sha256, body), createWriteStream(join(dir, STORED_FILE.name)));
           return await blobs.put({ set: 'upgrade', parts, previous: null }, { key: sha256, copies: COPIES }, signal);
         });
-        await commit(driver, 'the upload', storeFile.create(stamp(), { sha256, root, holders }));
+        await commit(driver, 'the upload', storeFile.create(meta(), { sha256, root, holders }));
         return { copies: holders.length };
       }),
   );
@@ -124,13 +124,13 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
     }),
     async ({ body }) => {
       expectSupport();
-      await commit(driver, 'the upgrade', startUpgrade.create(stamp(), body));
+      await commit(driver, 'the upgrade', startUpgrade.create(meta(), body));
       return view();
     },
   );
 
   app.delete('/cluster/upgrade', route('admin', 'Upgrade no further machine', UpgradeView), async () => {
-    await commit(driver, 'cancelling', endUpgrade.create(stamp(), { id: upgrade().id, state: 'cancelled' }));
+    await commit(driver, 'cancelling', endUpgrade.create(meta(), { id: upgrade().id, state: 'cancelled' }));
     return view();
   });
 }

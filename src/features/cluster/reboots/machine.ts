@@ -80,7 +80,7 @@ export class Machine {
       return await this.#report('failed', 'its peer restarted, and the machine did not');
     if (whyNotUp(driver.clusterView(), node) !== undefined) return;
     if (absence !== undefined) {
-      const back = updateAbsence.create(this.#stamp(), { node, isSaved: absence.isSaved, backAs: bootId });
+      const back = updateAbsence.create(this.#meta(), { node, isSaved: absence.isSaved, backAs: bootId });
       if (absence.backAs !== bootId) await commit(driver, 'the return', back);
     } else if (turn?.state === 'rebooting') {
       const skip = turn.bootId === bootId ? this.#system.obstacle() : 'it has rebooted meanwhile';
@@ -144,7 +144,7 @@ export class Machine {
         if (!(await this.#storage.isSaved(set).catch(() => false))) unsaved.push(set);
       // A replicated volume continues from its copies.
       const isSaved = unsaved.every((set) => dataSetLocation(state(), set).kind === 'replicated');
-      const saved = updateAbsence.create(this.#stamp(), { node, isSaved });
+      const saved = updateAbsence.create(this.#meta(), { node, isSaved });
       await Promise.race([driver.propose(saved), delay(RECORD_MS)]);
       return unsaved;
     });
@@ -168,16 +168,16 @@ export class Machine {
   #absence(reason: 'reboot' | 'shutdown') {
     const { self: node, facts } = this.#ctx.driver.peer;
     const abilities = abilitiesOf(facts().get(node));
-    return beginAbsence.create(this.#stamp(), { node, reason, bootId: this.#system.bootId(), abilities });
+    return beginAbsence.create(this.#meta(), { node, reason, bootId: this.#system.bootId(), abilities });
   }
 
   async #report(state: MachineState, detail: string, id = latestReboot(this.#ctx.driver.peer.state())?.id ?? 0) {
     const { driver } = this.#ctx;
     const body = { id, node: driver.peer.self, state, detail: fitted(detail), bootId: this.#system.bootId() };
-    await commit(driver, 'the reboot', setMachine.create(this.#stamp(), body));
+    await commit(driver, 'the reboot', setMachine.create(this.#meta(), body));
   }
 
-  #stamp() {
+  #meta() {
     return { by: this.#ctx.driver.peer.self, at: this.#ctx.clock.wall() };
   }
 }

@@ -39,17 +39,17 @@ export class LineWriter {
         continue;
       }
       current = stream;
-      const stamp = this.#hasTimestamps ? Buffer.from(`${new Date(at).toISOString()} `) : undefined;
+      const timestamp = this.#hasTimestamps ? Buffer.from(`${new Date(at).toISOString()} `) : undefined;
       for (let start = 0, end = 0; start < data.length; start = end) {
-        end = ((stamp || skip.skipLines > 0) && data.indexOf(NEWLINE, start) + 1) || data.length;
+        end = ((timestamp || skip.skipLines > 0) && data.indexOf(NEWLINE, start) + 1) || data.length;
         const isLineEnd = data[end - 1] === NEWLINE;
         if (skip.skipLines > 0) {
           skip.skipLines -= Number(isLineEnd);
           continue;
         }
-        if (stamp && !this.#inLine.has(stream)) parts.push(stamp);
+        if (timestamp && !this.#inLine.has(stream)) parts.push(timestamp);
         parts.push(data.subarray(start, end));
-        sizeBytes += end - start + (stamp?.length ?? 0);
+        sizeBytes += end - start + (timestamp?.length ?? 0);
         if (isLineEnd) this.#inLine.delete(stream);
         else this.#inLine.add(stream);
         if (sizeBytes >= EVENT_BYTES) yield* flush();

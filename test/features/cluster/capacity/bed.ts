@@ -25,7 +25,7 @@ export const REPLICATED: Partial<TaskSpec> = {
 export function capacityBed(rooms: Readonly<Record<string, number>>) {
   const nodes = Object.keys(rooms).map(nodeId);
   const h = preemptionBed(nodes, 12);
-  const stamp = (by: NodeId = A) => ({ by, at: wallMs(h.now) });
+  const meta = (by: NodeId = A) => ({ by, at: wallMs(h.now) });
   const volumeOf = (name: string) => replicatedVolumes.get(h.state, dataSetOf(name, 0)) as VolumeRecord;
   const planners = new Map<NodeId, Planner>();
 
@@ -41,7 +41,7 @@ export function capacityBed(rooms: Readonly<Record<string, number>>) {
   }
   function measure(name: string, mib: number, more = {}): void {
     const need = { memoryBytes: mib * MIB, usualBytes: mib * MIB, cpus: 0, slot: 0, specVersion: 1, ...more };
-    h.apply([recordNeeds.create(stamp(), { items: [{ taskId: taskId(name), need }] })]);
+    h.apply([recordNeeds.create(meta(), { items: [{ taskId: taskId(name), need }] })]);
   }
   const view = () => {
     const time = { since: monoMs(0), now: monoMs(h.now), wall: wallMs(h.now), agentDownMs: 5000 };
@@ -67,7 +67,7 @@ export function capacityBed(rooms: Readonly<Record<string, number>>) {
 
   for (const node of nodes) setRoom(node, rooms[node] ?? 0);
   return Object.assign(h, {
-    stamp,
+    meta,
     setRoom,
     measure,
     view,

@@ -207,7 +207,7 @@ describe('a task that its machine keeps killing', () => {
     h.settle();
     const task = h.task('app');
     const relief = planRelief(h.view(), B, { task, slot: task.slots[0] as SlotRecord }, isUseless);
-    if (relief) expect(h.apply([relieveMemory.create(h.stamp(B), relief)])).toEqual([true]);
+    if (relief) expect(h.apply([relieveMemory.create(h.meta(B), relief)])).toEqual([true]);
     h.rest();
     return relief?.remedy.kind;
   }
@@ -231,7 +231,7 @@ describe('a task that its machine keeps killing', () => {
       h.apply([
         {
           type: 'slot.release',
-          ...h.stamp(B),
+          ...h.meta(B),
           taskId: taskId('app'),
           slot: 0,
           generation,
@@ -287,7 +287,7 @@ describe('a task that its machine keeps killing', () => {
       generation: { epoch: 0, g },
       remedy: { kind: 'pause' as const },
     });
-    expect(h.apply([relieveMemory.create(h.stamp(A), pause(1)), relieveMemory.create(h.stamp(B), pause(0))])).toEqual([
+    expect(h.apply([relieveMemory.create(h.meta(A), pause(1)), relieveMemory.create(h.meta(B), pause(0))])).toEqual([
       false,
       false,
     ]);

@@ -83,7 +83,7 @@ function scheduled(copyOn?: NodeId[]) {
   const names = ['p1', 'p2', 'p3', 'p4', 'p5', 'p6'];
   for (const name of names) h.add(name, A, 500, copyOn && { copyOn });
   const schedule = { cron: '0 1 * * *', timezone: 'UTC', windowMs: 30 * MINUTE, copyData: true };
-  h.apply([setRebalanceSchedule.create(h.stamp(), { schedule })]);
+  h.apply([setRebalanceSchedule.create(h.meta(), { schedule })]);
   const step = rebalanceController.create();
   return Object.assign(h, {
     /** Returns the moves that the controller orders until that minute. */

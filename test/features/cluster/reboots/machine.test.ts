@@ -11,7 +11,7 @@ test('a machine passes up its turn once to copy images to its successors, even i
   const { state, view, facts, run } = replicatedCluster({ spec: { runtime: 'docker', image: 'built:1' } });
   for (const node of [N1, N2, N3, N4])
     facts.set(node, { ...facts.get(node), runtimes: ['docker'], images: node === N2 ? [] : ['built:1'] } as NodeFacts);
-  const stamp = { by: N1, at: 0 as never };
+  const meta = { by: N1, at: 0 as never };
   const propose = async (command: never) => ({ ok: true, result: run(command).result, index: state.applied });
   const steps: string[] = [];
   const ctx = {
@@ -35,9 +35,9 @@ test('a machine passes up its turn once to copy images to its successors, even i
   });
   Object.assign(state, { catalog: createCatalog(FEATURE_CORES) });
   run({ type: 'setting.set', key: VERSION_SETTING, value: '11' });
-  run(startReboot.create(stamp, { ifRequired: false, timeoutMs: 60_000 }));
+  run(startReboot.create(meta, { ifRequired: false, timeoutMs: 60_000 }));
   const id = state.applied;
-  const giveTurn = () => run(setMachine.create(stamp, { id, node: N1, state: 'rebooting', detail: '' }));
+  const giveTurn = () => run(setMachine.create(meta, { id, node: N1, state: 'rebooting', detail: '' }));
   await machine.step();
   giveTurn();
   await machine.step();

@@ -42,8 +42,8 @@ describe.skipIf(lacks('linux'))('the files of a copy', () => {
     const files = await open(dir);
     const write = async (offset: number, period: number, bytes: Buffer = data) => {
       const extent = Math.floor(offset / GEOMETRY.extentBytes);
-      await files.saveStamps([[extent, period]]);
-      files.stamps.set(extent, period);
+      await files.saveMarks([[extent, period]]);
+      files.marks.set(extent, period);
       files.write({ offset, length: bytes.length, period, data: bytes });
     };
     await write(4096, 4);
@@ -58,12 +58,12 @@ describe.skipIf(lacks('linux'))('the files of a copy', () => {
     return { damaged, found, files };
   }
 
-  test('keep their data, stamps and header', async () => {
+  test('keep their data, marks and header', async () => {
     const copy = await written();
     copy.files.close();
     const { damaged, found, files } = await damagedIn(copy.dir);
     expect([damaged, found]).toEqual([[], Buffer.concat([Buffer.alloc(4096), data, Buffer.alloc(4096)])]);
-    expect([files.header, [...files.stamps]]).toEqual([HEADER, [[0, 4]]]);
+    expect([files.header, [...files.marks]]).toEqual([HEADER, [[0, 4]]]);
   });
 
   test('name the damaged blocks of a read, also where zeros belong', async () => {

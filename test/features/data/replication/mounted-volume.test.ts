@@ -47,7 +47,7 @@ test('the parts of a comparison cover each written piece once, and one that is i
       ...{ config: PRIMARY_CONFIG, term: 1, self, hasCrashed: false, damaged: [] },
       record: { revision: 1, inSync: [self, node], checkpoint: 1 },
       plan: { copies: 2, minCopies: 1, targets: [node], lost: [] },
-      stamps: new Map(extents.map((extent) => [extent, 1])),
+      marks: new Map(extents.map((extent) => [extent, 1])),
       own: { type: 'state', period: 0, checkpoint: 1, confirmed: 0, changed: [] } as never,
     },
     0,

@@ -23,7 +23,7 @@ async function openCopy() {
   onTestFinished(() => rmSync(root, { recursive: true }));
   const opener = new CopyOpener(root);
   const files = await opener.asPrimary({ ...request, mode: 'create' } as never);
-  await files.saveStamps([[0, 1]]);
+  await files.saveMarks([[0, 1]]);
   const write = () => files.write({ offset: 2 ** 20, length: 8192, period: 1, data: randomBytes(8192) });
   write();
   /** Resolves with the number of files whose cache was dropped. */

@@ -34,7 +34,7 @@ it('every copy that takes over reports the extents written since a backup began,
 });
 
 describe('a replay of the journal', () => {
-  it('stamps no extent for blocks that are on the disk already', async () => {
+  it('marks no extent for blocks that are on the disk already', async () => {
     const volume = await startVolume();
     const { period } = ask(volume);
     await writeChangedBlocks(volume.runner(), { offset: 0, length: 4 * BLOCK, data: volume.data });

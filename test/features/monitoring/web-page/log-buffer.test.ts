@@ -2,9 +2,9 @@ import { expect, test } from 'vitest';
 import { formatLine, LogBuffer, type LogPiece, plainText, withColorsOnly } from '#web/log-buffer.ts';
 
 const NOW = 9_000_000;
-const stamp = (second: number): string => `${new Date(second * 1000).toISOString()} `;
+const timestamp = (second: number): string => `${new Date(second * 1000).toISOString()} `;
 const out = (source: string, text: string): LogPiece => ({ source, stream: 'stdout', text });
-const line = (source: string, second: number, text: string) => out(source, `${stamp(second)}${text}\n`);
+const line = (source: string, second: number, text: string) => out(source, `${timestamp(second)}${text}\n`);
 const mark = (source: string, text: string): LogPiece => ({ source, stream: 'mark', text });
 
 function bufferOf(pieces: LogPiece[], maxLines = 100): LogBuffer {
@@ -26,8 +26,8 @@ test('puts a mark before the next line of its replica, or else at the present', 
 
 test('joins the parts of a line, for each stream, and shows the last state of a progress bar', () => {
   const error = { ...line('a', 2, 'error'), stream: 'stderr' as const };
-  const buffer = bufferOf([out('a', `${stamp(1)}10%\r`), error, out('a', '99%\rdo'), out('a', 'ne\r\n')]);
-  expect(buffer.lines().map(formatLine)).toEqual([`${stamp(1)}a | done\n`, `${stamp(2)}a | error\n`]);
+  const buffer = bufferOf([out('a', `${timestamp(1)}10%\r`), error, out('a', '99%\rdo'), out('a', 'ne\r\n')]);
+  expect(buffer.lines().map(formatLine)).toEqual([`${timestamp(1)}a | done\n`, `${timestamp(2)}a | error\n`]);
 });
 
 test('keeps the latest lines, whichever arrive first, and says that it is cut', () => {

@@ -49,7 +49,7 @@ export async function createProject(
   envFiles: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
-  const stamp = new Date().toISOString().replaceAll(/[-:]|\..*/g, '');
+  const timestamp = new Date().toISOString().replaceAll(/[-:]|\..*/g, '');
   const kept = [
     ...project.files,
     join(project.directory, '.env'),
@@ -59,7 +59,7 @@ export async function createProject(
   const places: Place[] = [];
   const record = async (place: (copy: EjectPlan['copies'][number]) => Promise<Place | undefined>): Promise<void> => {
     for (const copy of plan.copies) places.push(...[await place(copy)].filter((one) => one !== undefined));
-    await journal.write({ ...begun, copies: await arrange(places, kept, stamp) });
+    await journal.write({ ...begun, copies: await arrange(places, kept, timestamp) });
     await expectUnused(
       places.flatMap(({ to, destination }) => (to.kind === 'path' && to.onlyMissing ? [] : destination)),
       0,
@@ -77,8 +77,8 @@ export async function createProject(
         if (isAnonymous(Name)) say(`the older files of ${Destination} in ${name} stay in the volume ${Name}`);
     } else {
       await container.update({ RestartPolicy: { Name: 'no' } });
-      await container.rename({ name: `${name}-before-eject-${stamp}` });
-      say(`the stopped container ${name} is now called ${name}-before-eject-${stamp}`);
+      await container.rename({ name: `${name}-before-eject-${timestamp}` });
+      say(`the stopped container ${name} is now called ${name}-before-eject-${timestamp}`);
     }
   }
   const known = new Set((await engine().listVolumes()).Volumes?.map(({ Name }) => Name));

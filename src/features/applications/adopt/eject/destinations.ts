@@ -73,8 +73,8 @@ export async function placeOfVolume(
   return { ...copy, destination, isNew: false };
 }
 
-/** `kept` lists the project's own files and its services' host paths, which must stay. `stamp` makes the new names unique. */
-export async function arrange(places: readonly Place[], kept: readonly string[], stamp: string): Promise<Copy[]> {
+/** `kept` lists the project's own files and its services' host paths, which must stay. `timestamp` makes the new names unique. */
+export async function arrange(places: readonly Place[], kept: readonly string[], timestamp: string): Promise<Copy[]> {
   const mounts = [...mountPoints()].map((path) => Buffer.from(path, 'latin1').toString());
   const stagings = new Map<string, string>();
   const copies: Omit<Copy, 'keep'>[] = [];
@@ -85,10 +85,10 @@ export async function arrange(places: readonly Place[], kept: readonly string[],
       : [dirname(destination), basename(destination)];
     const [kind, volume, ...inside] = from.path.split('/');
     const part = `${kind}/${volume}`;
-    const staging = stagings.get(`${from.set}/${part}`) ?? join(directory, `${name && `.${name}`}.eject-${stamp}`);
+    const staging = stagings.get(`${from.set}/${part}`) ?? join(directory, `${name && `.${name}`}.eject-${timestamp}`);
     stagings.set(`${from.set}/${part}`, staging);
     const source = join(staging, 'files', ...(to.kind === 'path' ? [SEED_CONTENT] : inside));
-    const aside = join(directory, `${name}.before-eject-${stamp}`);
+    const aside = join(directory, `${name}.before-eject-${timestamp}`);
     const onlyMissing = to.kind === 'path' && to.onlyMissing && (await hasContent(destination));
     copies.push({ label, set: from.set, part, staging, source, destination, aside, onlyMissing, isNew });
   }
@@ -105,7 +105,7 @@ export async function arrange(places: readonly Place[], kept: readonly string[],
         throw new TaskOrgError('refused', `${point} is a mount point inside ${outer.label}`, {
           hint: 'unmount it for the eject',
         });
-      const [staging, aside] = [join(point, `.eject-${stamp}`), join(point, `.before-eject-${stamp}`)];
+      const [staging, aside] = [join(point, `.eject-${timestamp}`), join(point, `.before-eject-${timestamp}`)];
       const copiedFrom = join(outer.copiedFrom ?? outer.source, relative(outer.destination, point));
       const place = { label: point, destination: point, source: join(staging, 'files'), isNew: false };
       copies.push({ ...outer, ...place, staging, aside, copiedFrom });

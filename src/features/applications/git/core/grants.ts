@@ -9,7 +9,7 @@ import { saveLink } from './link-state.ts';
 
 const ENTRIES_SHOWN = 10;
 
-/** Replaces a stack's grant. An empty list revokes it. The link's new stamp stops a deployment that was checked against the old one. */
+/** Replaces a stack's grant. An empty list revokes it. The link's new `stamp` stops a deployment that was checked against the old one. */
 export const setGrant = defineCommand({
   name: 'git.set-grant',
   since: GRANTS_VERSION,

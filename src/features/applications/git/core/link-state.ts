@@ -98,7 +98,7 @@ export function isRetryDue({ since, triedAt }: NonNullable<Link['retry']>, now: 
   return Math.abs(now - triedAt) >= pauseMs;
 }
 
-/** Another stack has ended its turn, and may have given up a port. The stamps stay, so a comparison that is under way still counts. */
+/** Another stack has ended its turn, and may have given up a port. Each link keeps its `stamp`, so a comparison that is under way still counts. */
 function wakeWaiting(change: Change): void {
   for (const [stack, { comparedRevision, ...link }] of [...links.all(change.state)].sort(([a], [b]) =>
     a < b ? -1 : 1,

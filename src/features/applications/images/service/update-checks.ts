@@ -53,7 +53,7 @@ export function createUpdateChecks(deps: Dependencies) {
   const { driver, transport, clock, mayPull, login, engineInfo } = deps;
   const { peer } = driver;
   const queue = serialQueue();
-  const stamp = () => ({ by: peer.self, at: clock.wall() });
+  const meta = () => ({ by: peer.self, at: clock.wall() });
 
   /** Null if this machine may not contact registries. */
   async function compareHere(question: Question, outer: AbortSignal): Promise<CheckOutcome | null> {
@@ -127,7 +127,7 @@ export function createUpdateChecks(deps: Dependencies) {
         for (const [reference, users] of group) {
           const pins = [...new Map(users.map(({ pin }) => [pin.fingerprint, pin])).values()].slice(0, MAX_COMPARED);
           const outcome = await compare(reference, pins, cutOff, signal);
-          await commit(driver, 'the check', recordCheck.create(stamp(), { reference, outcome }));
+          await commit(driver, 'the check', recordCheck.create(meta(), { reference, outcome }));
         }
       });
     });
@@ -141,7 +141,7 @@ export function createUpdateChecks(deps: Dependencies) {
       if (due === undefined || firing === undefined) return;
       const schedule = { ...due, nextAt: firing.nextAt };
       await check(undefined, signal);
-      await driver.propose(setSchedule.create(stamp(), { schedule, dueAt: firing.dueAt }));
+      await driver.propose(setSchedule.create(meta(), { schedule, dueAt: firing.dueAt }));
     },
     onRequest: (method: string, payload: Uint8Array, signal: AbortSignal) =>
       method === METHOD_COMPARE

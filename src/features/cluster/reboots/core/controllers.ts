@@ -31,9 +31,9 @@ const LAST_STARTS_MS = 60_000;
 /** Returns the reboot's next command. `elapsedMs` counts from the last change of a machine's state, or from this master's election. */
 function decide(ctx: ControllerContext, { id, timeoutMs }: Reboot, elapsedMs: number): Command | undefined {
   const { state } = ctx;
-  const stamp = { by: ctx.self, at: ctx.wall };
+  const meta = { by: ctx.self, at: ctx.wall };
   const set = (node: NodeId, next: MachineState, detail: string) =>
-    setMachine.create(stamp, { id, node, state: next, detail: fitted(detail) });
+    setMachine.create(meta, { id, node, state: next, detail: fitted(detail) });
   const limit = elapsedMs >= timeoutMs && formatDuration(timeoutMs);
   const [rebooting] = machinesIn(state, 'rebooting');
   if (rebooting !== undefined) {
@@ -46,7 +46,7 @@ function decide(ctx: ControllerContext, { id, timeoutMs }: Reboot, elapsedMs: nu
     const names = machinesIn(state, 'rebooted').length > 0 ? notRunning(ctx).sort().join(', ') : '';
     if (names !== '' && elapsedMs < Math.min(timeoutMs, LAST_STARTS_MS)) return undefined;
     const reason = names && fitted(`these tasks were not running at its end: ${names}`);
-    return endReboot.create(stamp, { id, state: 'done', reason });
+    return endReboot.create(meta, { id, state: 'done', reason });
   }
   if (elapsedMs < SETTLE_MS) return undefined;
   const next = checking.length > 0 ? undefined : nextMachine(ctx, 'reboot', waiting);
@@ -57,7 +57,7 @@ function decide(ctx: ControllerContext, { id, timeoutMs }: Reboot, elapsedMs: nu
   if ('down' in cost)
     return set(node, 'rebooting', cost.down.length > 0 ? `interrupted until it is back: ${cost.down.join(', ')}` : '');
   const reason = fitted(`${peerName(state, node)} waited ${limit} for ${cost.awaited}`);
-  if (limit) return endReboot.create(stamp, { id, state: 'stopped', reason });
+  if (limit) return endReboot.create(meta, { id, state: 'stopped', reason });
   const detail = fitted(`it waits for ${cost.awaited}`);
   const machine = rebootMachines.get(state, node);
   return machine?.state === 'waiting' && machine.detail !== detail ? set(node, 'waiting', detail) : undefined;

@@ -52,7 +52,7 @@ interface Outgoing {
 }
 
 /** Sets the `sent` time of the handler that has just finished. */
-function stamped(message: Message): Message {
+function withSendTime(message: Message): Message {
   if (message.kind !== 'work' && message.kind !== 'result') return message;
   const last = message.spans.at(-1);
   return last ? { ...message, spans: message.spans.with(-1, { ...last, sent: preciseNow() }) } : message;
@@ -79,7 +79,7 @@ export class PeerStreams {
   /** False if too much is queued for that peer. A message to this peer is delivered after the caller returns. */
   send(to: NodeId, message: Message, body: Uint8Array): boolean {
     if (to === this.#transport.self) {
-      queueMicrotask(() => this.#events.onMessage(to, stamped(message), body));
+      queueMicrotask(() => this.#events.onMessage(to, withSendTime(message), body));
       return true;
     }
     const out = this.#outgoing.get(to) ?? this.#open(to);
@@ -211,7 +211,7 @@ function takeBatch(out: Outgoing): Uint8Array[] {
     const { message, body } = out.queue.shift() as Outgoing['queue'][number];
     out.queuedBytes -= body.length + MESSAGE_BYTES;
     bytes += body.length + MESSAGE_BYTES;
-    parts.push(...frameParts(stamped(message), body));
+    parts.push(...frameParts(withSendTime(message), body));
   }
   return parts;
 }

@@ -1,22 +1,22 @@
 import { isMember, sendFlush } from './links.ts';
-import { type CopyReport, type ExtentStamp, firstPeriodOf, isCovered } from './messages.ts';
+import { type CopyReport, type ExtentMark, firstPeriodOf, isCovered } from './messages.ts';
 import type { Link, Step } from './primary-state.ts';
 
 // Lets an interrupted resync continue where it was. The copy stores the bookmark with a flush. ../README.md has the safety argument.
 
-/** Returns those of the stamped extents that the copy's bookmark leaves to be compared. */
+/** Returns those of the marked extents that the copy's bookmark leaves to be compared. */
 export function resumeResync(
   { state, now }: Step,
   link: Link,
   { bookmark: found }: CopyReport,
-  stamps: readonly ExtentStamp[],
+  marks: readonly ExtentMark[],
 ): Set<number> {
   const period = found?.period ?? 0;
   // A primary that was rolled back may lack writes that precede the bookmark's period.
   const isReached = period <= state.openedIn || period >= firstPeriodOf(state.term);
   const bookmark = isReached && state.recovery === 'done' ? found : undefined;
-  const left = new Set(stamps.filter((stamp) => !isCovered(bookmark, stamp)).map(([extent]) => extent));
-  const skipped = new Set(stamps.map(([extent]) => extent)).size - left.size;
+  const left = new Set(marks.filter((mark) => !isCovered(bookmark, mark)).map(([extent]) => extent));
+  const skipped = new Set(marks.map(([extent]) => extent)).size - left.size;
   link.resync = { bookmark, dueAt: now + state.config.bookmarkMs, skipped };
   return left;
 }

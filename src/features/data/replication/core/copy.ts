@@ -1,11 +1,11 @@
 import { assertNever } from '#model/ids.ts';
 import {
   type Bookmark,
-  type ExtentStamp,
+  type ExtentMark,
   type FromCopy,
   type Geometry,
   type Period,
-  stampsSince,
+  marksSince,
   type ToCopy,
   type Write,
 } from './messages.ts';
@@ -17,7 +17,7 @@ export interface CopyHeader {
   readonly term: number;
   /** The latest period in which it was flushed with everything that the primary had. */
   readonly period: Period;
-  /** It differs from its primary only in extents that either has stamped with this period or later. 0: it was never complete. */
+  /** It differs from its primary only in extents that either has marked with this period or later. 0: it was never complete. */
   readonly checkpoint: Period;
   /** Every member has reached this period. It is saved only along with the other fields. */
   readonly confirmed: Period;
@@ -25,8 +25,8 @@ export interface CopyHeader {
   readonly bookmark?: Bookmark | undefined;
 }
 
-/** During sequential writes, the next `extents` are stamped in the background once fewer than half of them are. */
-const STAMP_AHEAD = { extents: 4, afterExtents: 0.5 };
+/** During sequential writes, the next `extents` are marked in the background once fewer than half of them are. */
+const MARK_AHEAD = { extents: 4, afterExtents: 0.5 };
 
 export const EMPTY_HEADER: CopyHeader = { term: 0, period: 0, checkpoint: 0, confirmed: 0 };
 /** Of the copy that a new volume begins with: all zeros, and complete. */
@@ -41,15 +41,15 @@ export interface CopyState {
   /** As on disk. */
   header: CopyHeader;
   /** As on disk. */
-  readonly stamps: Map<number, Period>;
+  readonly marks: Map<number, Period>;
   /** The latest that it has been told. */
   confirmed: Period;
   /** The first is being applied. The sender's window bounds the rest. */
   readonly queue: ToCopy[];
   /** What the first message waits for. */
-  awaits: 'stamps' | 'disk' | undefined;
-  /** Stamps are being saved. Saves never overlap, so a retried one cannot lower a stamp. */
-  isStamping: boolean;
+  awaits: 'marks' | 'disk' | undefined;
+  /** Marks are being saved. Saves never overlap, so a retried one cannot lower a mark. */
+  isMarking: boolean;
   /** The latest run of large writes that are close to each other. */
   run: { readonly end: number; readonly bytes: number };
   /** The header to save with the next sync, and the flushes that it answers. */
@@ -59,14 +59,14 @@ export interface CopyState {
 
 export type CopyEvent =
   | { readonly type: 'message'; readonly message: ToCopy }
-  | { readonly type: 'stamps-saved'; readonly stamps: readonly ExtentStamp[] }
+  | { readonly type: 'marks-saved'; readonly marks: readonly ExtentMark[] }
   | { readonly type: 'written' }
   | { readonly type: 'synced' };
 
 /** A disk operation that fails is retried, or ends the connection. It is never reported as done. */
 export type CopyEffect =
-  /** Make them durable, then post `stamps-saved`. */
-  | { readonly type: 'save-stamps'; readonly stamps: readonly ExtentStamp[] }
+  /** Make them durable, then post `marks-saved`. */
+  | { readonly type: 'save-marks'; readonly marks: readonly ExtentMark[] }
   /** Post `written` once a read would see it. */
   | { readonly type: 'write'; readonly write: Write & { readonly period: Period } }
   /** Make all writes so far durable, then the header if there is one, then post `synced`. */
@@ -78,14 +78,14 @@ export type CopyEffect =
   | { readonly type: 'refuse' }
   | { readonly type: 'set-aside' };
 
-export const createCopy = (geometry: Geometry, header: CopyHeader, stamps: Map<number, Period>): CopyState => ({
+export const createCopy = (geometry: Geometry, header: CopyHeader, marks: Map<number, Period>): CopyState => ({
   geometry,
   header,
-  stamps,
+  marks,
   confirmed: header.confirmed,
   queue: [],
   awaits: undefined,
-  isStamping: false,
+  isMarking: false,
   run: { end: 0, bytes: 0 },
   next: undefined,
   syncing: undefined,
@@ -97,10 +97,10 @@ export function stepCopy(state: CopyState, event: CopyEvent): CopyEffect[] {
     case 'message':
       state.queue.push(event.message);
       break;
-    case 'stamps-saved':
-      for (const [extent, period] of event.stamps) state.stamps.set(extent, period);
-      state.isStamping = false;
-      if (state.awaits === 'stamps') state.awaits = undefined;
+    case 'marks-saved':
+      for (const [extent, period] of event.marks) state.marks.set(extent, period);
+      state.isMarking = false;
+      if (state.awaits === 'marks') state.awaits = undefined;
       break;
     case 'written':
       state.queue.shift();
@@ -138,12 +138,12 @@ function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolea
   switch (message.type) {
     case 'hello':
       return greet(state, message, effects);
-    case 'stamps':
-      return hasStamps(state, message.stamps, effects);
+    case 'marks':
+      return hasMarks(state, message.marks, effects);
     case 'write':
-      // The stamp is durable first: an unflushed write may reach the disk at any time.
-      if (!hasStamps(state, stampsOf(state, message), effects)) return false;
-      stampAhead(state, message, effects);
+      // The mark is durable first: an unflushed write may reach the disk at any time.
+      if (!hasMarks(state, marksOf(state, message), effects)) return false;
+      markAhead(state, message, effects);
       effects.push({ type: 'write', write: message });
       return false;
     case 'flush':
@@ -167,12 +167,12 @@ function greet(
   { term, isExtended }: Extract<ToCopy, { type: 'hello' }>,
   effects: CopyEffect[],
 ): boolean {
-  const { header, stamps } = state;
+  const { header, marks } = state;
   if (term < header.term) effects.push({ type: 'refuse' });
   else if (term > header.term) requestSync(state, { term }, header.bookmark);
   else {
     const { period, checkpoint, confirmed, bookmark } = header;
-    const changed = stampsSince(stamps, checkpoint);
+    const changed = marksSince(marks, checkpoint);
     effects.push({
       type: 'reply',
       message: { type: 'state', period, checkpoint, confirmed, changed, ...(isExtended && { isExtended, bookmark }) },
@@ -201,45 +201,45 @@ function requestSync(
   return state.next;
 }
 
-function stampsOf({ geometry }: CopyState, { offset, length, period }: Write & { period: Period }): ExtentStamp[] {
-  const stamps: ExtentStamp[] = [];
+function marksOf({ geometry }: CopyState, { offset, length, period }: Write & { period: Period }): ExtentMark[] {
+  const marks: ExtentMark[] = [];
   for (
     let extent = Math.floor(offset / geometry.extentBytes);
     extent * geometry.extentBytes < offset + length;
     extent++
   )
-    stamps.push([extent, period]);
-  return stamps;
+    marks.push([extent, period]);
+  return marks;
 }
 
-const missingOf = ({ stamps }: CopyState, wanted: readonly ExtentStamp[]): ExtentStamp[] =>
-  wanted.filter(([extent, period]) => period > (stamps.get(extent) ?? 0));
+const missingOf = ({ marks }: CopyState, wanted: readonly ExtentMark[]): ExtentMark[] =>
+  wanted.filter(([extent, period]) => period > (marks.get(extent) ?? 0));
 
-function saveStamps(state: CopyState, stamps: readonly ExtentStamp[], effects: CopyEffect[]): void {
-  if (!state.isStamping) effects.push({ type: 'save-stamps', stamps });
-  state.isStamping = true;
+function saveMarks(state: CopyState, marks: readonly ExtentMark[], effects: CopyEffect[]): void {
+  if (!state.isMarking) effects.push({ type: 'save-marks', marks });
+  state.isMarking = true;
 }
 
-/** Whether the disk has these stamps or later ones. If not, the first message waits for the next save, and is then applied again. */
-function hasStamps(state: CopyState, wanted: readonly ExtentStamp[], effects: CopyEffect[]): boolean {
+/** Whether the disk has these marks or later ones. If not, the first message waits for the next save, and is then applied again. */
+function hasMarks(state: CopyState, wanted: readonly ExtentMark[], effects: CopyEffect[]): boolean {
   const missing = missingOf(state, wanted);
   if (missing.length === 0) return true;
-  saveStamps(state, missing, effects);
-  state.awaits = 'stamps';
+  saveMarks(state, missing, effects);
+  state.awaits = 'marks';
   return false;
 }
 
-/** Spares sequential writes the wait for a sync at each new extent. A stamp that no write follows only costs a comparison. */
-function stampAhead(state: CopyState, write: Write & { period: Period }, effects: CopyEffect[]): void {
+/** Spares sequential writes the wait for a sync at each new extent. A mark that no write follows only costs a comparison. */
+function markAhead(state: CopyState, write: Write & { period: Period }, effects: CopyEffect[]): void {
   const { extentBytes, pieceBytes, deviceBytes } = state.geometry;
   const { offset, length } = write;
   if (write.data === undefined || length < pieceBytes) return;
   // The kernel reorders writes that are in flight together.
   const before = Math.abs(offset - state.run.end) < extentBytes ? state.run.bytes : 0;
   state.run = { end: offset + length, bytes: before + length };
-  if (before < STAMP_AHEAD.afterExtents * extentBytes) return;
+  if (before < MARK_AHEAD.afterExtents * extentBytes) return;
   const next = (Math.floor(offset / extentBytes) + 1) * extentBytes;
-  const ahead = { ...write, offset: next, length: Math.min(STAMP_AHEAD.extents * extentBytes, deviceBytes - next) };
-  const missing = missingOf(state, stampsOf(state, ahead));
-  if (missing.length > STAMP_AHEAD.extents / 2) saveStamps(state, missing, effects);
+  const ahead = { ...write, offset: next, length: Math.min(MARK_AHEAD.extents * extentBytes, deviceBytes - next) };
+  const missing = missingOf(state, marksOf(state, ahead));
+  if (missing.length > MARK_AHEAD.extents / 2) saveMarks(state, missing, effects);
 }

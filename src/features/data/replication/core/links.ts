@@ -60,10 +60,10 @@ export function countSent(step: Step, link: Link, bytes: number): void {
   if (link.bytesSinceFlush >= step.state.config.flushBytes) sendFlush(step, link);
 }
 
-/** A resync's pieces are in extents that the copy has stamped already. A repair is stamped and flushed like a write. */
+/** A resync's pieces are in extents that the copy has marked already. A repair is marked and flushed like a write. */
 export function sendPiece(step: Step, link: Link, piece: number, purpose: 'resync' | 'repair'): void {
   const { state, effects } = step;
-  effects.push({ type: 'send-piece', node: link.node, piece, period: purpose === 'resync' ? 0 : state.stamp });
+  effects.push({ type: 'send-piece', node: link.node, piece, period: purpose === 'resync' ? 0 : state.writePeriod });
   countSent(step, link, state.config.pieceBytes);
   if (purpose === 'repair') sendFlush(step, link);
 }

@@ -5,24 +5,24 @@ import { MAX_VOLUME_BYTES } from '#model/task-replication.ts';
 /**
  * Logical time: the primary's term and a counter within it, in one number that only rises. 0 is "never".
  * A period is _confirmed_ once every member has been flushed in it.
- * A _checkpoint_ is a confirmed period that all later writes are stamped with, or with a later one.
+ * A _checkpoint_ is a confirmed period that all later writes are marked with, or with a later one.
  */
 export type Period = number;
 
 export const PERIODS_PER_TERM = 2 ** 24;
 export const firstPeriodOf = (term: number): Period => term * PERIODS_PER_TERM;
 
-/** An extent's number, and the latest period in which it may have been written. */
-export type ExtentStamp = readonly [extent: number, period: Period];
+/** A write-intent mark: an extent's number, and the latest period in which it may have been written. */
+export type ExtentMark = readonly [extent: number, period: Period];
 
-/** How far a resync has come. Below `extent`, the copy differs from its primary only in extents that either has stamped with `period` or later. */
+/** How far a resync has come. Below `extent`, the copy differs from its primary only in extents that either has marked with `period` or later. */
 export interface Bookmark {
   readonly extent: number;
   readonly period: Period;
 }
 
-/** Whether the bookmark covers an extent that has this stamp. */
-export const isCovered = (bookmark: Bookmark | undefined, [extent, period]: ExtentStamp): boolean =>
+/** Whether the bookmark covers an extent that has this mark. */
+export const isCovered = (bookmark: Bookmark | undefined, [extent, period]: ExtentMark): boolean =>
   bookmark !== undefined && extent < bookmark.extent && period < bookmark.period;
 
 export interface Geometry {
@@ -67,9 +67,9 @@ export interface Digest {
 export type ToCopy =
   /** `isExtended`: the primary knows bookmarks and writes with checksums, which 0.6.0 does not. A copy that does too says so in its report. */
   | { readonly type: 'hello'; readonly term: number; readonly isExtended?: boolean }
-  /** The primary's stamps, which the copy merges into its own before a resync. */
-  | { readonly type: 'stamps'; readonly stamps: readonly ExtentStamp[] }
-  /** `period` is 0 in a resync, whose extents are stamped already. */
+  /** The primary's marks, which the copy merges into its own before a resync. */
+  | { readonly type: 'marks'; readonly marks: readonly ExtentMark[] }
+  /** `period` is 0 in a resync, whose extents are marked already. */
   | ({ readonly type: 'write'; readonly period: Period } & Write)
   /** The periods are 0 for a copy that is still being resynced. The bookmark, or its absence, replaces the copy's. 0.3.0 sends `confirmed` as 0. */
   | {
@@ -91,7 +91,7 @@ export interface CopyReport {
   readonly checkpoint: Period;
   readonly confirmed: Period;
   /** The extents that it may have written since its checkpoint. */
-  readonly changed: readonly ExtentStamp[];
+  readonly changed: readonly ExtentMark[];
   readonly isExtended?: boolean;
   readonly bookmark?: Bookmark | undefined;
 }
@@ -103,5 +103,5 @@ export type FromCopy =
   | ({ readonly type: 'digest'; readonly piece: number } & Digest)
   | { readonly type: 'data'; readonly piece: number; readonly data: Uint8Array };
 
-export const stampsSince = (stamps: ReadonlyMap<number, Period>, checkpoint: Period): ExtentStamp[] =>
-  [...stamps].filter(([, period]) => period >= checkpoint);
+export const marksSince = (marks: ReadonlyMap<number, Period>, checkpoint: Period): ExtentMark[] =>
+  [...marks].filter(([, period]) => period >= checkpoint);

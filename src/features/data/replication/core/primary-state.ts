@@ -139,8 +139,8 @@ export interface Waiter {
 export interface PrimaryState {
   readonly config: PrimaryConfig;
   readonly term: number;
-  /** The stamps of its own copy, which keeps them current. */
-  readonly stamps: ReadonlyMap<number, Period>;
+  /** The marks of its own copy, which keeps them current. */
+  readonly marks: ReadonlyMap<number, Period>;
   plan: CopyPlan;
   /** As committed. */
   record: { readonly revision: number; readonly inSync: readonly NodeId[]; readonly checkpoint: Period };
@@ -157,8 +157,8 @@ export interface PrimaryState {
   /** The period of the latest write. */
   writtenIn: Period;
   confirmed: Period;
-  /** What writes are stamped with: the period of the latest checkpoint that was begun. */
-  stamp: Period;
+  /** What writes are marked with: the period of the latest checkpoint that was begun. */
+  writePeriod: Period;
   checkpoint: Period;
   /** When to begin a checkpoint. Undefined until there is a write. */
   checkpointAt: number | undefined;

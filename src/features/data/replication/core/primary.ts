@@ -27,7 +27,7 @@ const DISCARD_BYTES = 4096;
 /** No period ends while this many flushes wait. */
 const MAX_WAITERS = 64;
 
-export interface PrimaryInit extends Pick<PrimaryState, 'config' | 'term' | 'record' | 'plan' | 'stamps'> {
+export interface PrimaryInit extends Pick<PrimaryState, 'config' | 'term' | 'record' | 'plan' | 'marks'> {
   readonly self: NodeId;
   /** How its own copy has answered the `hello` of `term`. */
   readonly own: CopyReport;
@@ -49,7 +49,7 @@ export function createPrimary({ self, own, hasCrashed, damaged, ...given }: Prim
     periodEndsAt: undefined,
     writtenIn: 0,
     confirmed: Math.max(own.confirmed, given.record.checkpoint),
-    stamp: firstPeriodOf(given.term),
+    writePeriod: firstPeriodOf(given.term),
     checkpoint: own.checkpoint,
     checkpointAt: undefined,
     recovery: hasCrashed ? 'comparing' : 'done',
@@ -75,7 +75,7 @@ export function stepPrimary(state: PrimaryState, event: PrimaryEvent, now: numbe
   handle(step, event);
   maintainLinks(step);
   completeFlushes(step);
-  // A checkpoint begins only between writes, so that no write with the earlier stamp follows its flush.
+  // A checkpoint begins only between writes, so that no write with the earlier mark follows its flush.
   if (state.write === undefined && now >= (state.checkpointAt ?? Number.POSITIVE_INFINITY)) checkpoint(step, undefined);
   if (now >= (state.periodEndsAt ?? Number.POSITIVE_INFINITY) && state.waiters.length < MAX_WAITERS) endPeriod(step);
   startWrite(step);
@@ -180,7 +180,7 @@ function startWrite({ state, effects }: Step): void {
   const { write, local } = state;
   if (write === undefined || write.period !== undefined || isFull(state, local)) return;
   for (const link of state.links.values()) if (isFull(state, link)) return;
-  write.period = state.stamp;
+  write.period = state.writePeriod;
   effects.push({ type: 'send', node: local.node, message: { type: 'write', period: write.period, ...write.write } });
 }
 
@@ -242,7 +242,7 @@ function endPeriod(step: Step): void {
 
 function checkpoint(step: Step, request: number | undefined): void {
   const { state } = step;
-  state.stamp = ++state.period;
+  state.writePeriod = ++state.period;
   state.checkpointAt = undefined;
   state.periodEndsAt = undefined;
   flushAll(step);

@@ -1,6 +1,6 @@
 import { resumeResync } from './bookmarks.ts';
 import { disconnect, hasRoom, isMember, sendFlush, sendPiece } from './links.ts';
-import { type CopyReport, type ExtentStamp, firstPeriodOf, stampsSince, type Write } from './messages.ts';
+import { type CopyReport, type ExtentMark, firstPeriodOf, marksSince, type Write } from './messages.ts';
 import type { Comparison, Link, PrimaryConfig, PrimaryState, Scan, Step } from './primary-state.ts';
 import { fetchPiece, onChecked } from './repair.ts';
 
@@ -52,22 +52,22 @@ export function onGreeted(step: Step, link: Link, theirs: CopyReport): void {
 function startResync(step: Step, link: Link, theirs: CopyReport): void {
   const { state, effects } = step;
   const since = state.recovery === 'done' ? theirs.checkpoint : Math.min(theirs.checkpoint, state.checkpoint);
-  // A copy's extents must not change unless they are stamped with its checkpoint or later.
-  const stamps = stampsSince(state.stamps, since).map(
-    ([extent, period]): ExtentStamp => [extent, Math.max(period, theirs.checkpoint)],
+  // A copy's extents must not change unless they are marked with its checkpoint or later.
+  const marks = marksSince(state.marks, since).map(
+    ([extent, period]): ExtentMark => [extent, Math.max(period, theirs.checkpoint)],
   );
-  effects.push({ type: 'send', node: link.node, message: { type: 'stamps', stamps } });
+  effects.push({ type: 'send', node: link.node, message: { type: 'marks', marks } });
   for (const piece of [...state.repairing, ...state.lost]) link.toFetch.add(piece);
   link.phase = 'resyncing';
   link.error = '';
-  link.scan = scanOf('resync', resumeResync(step, link, theirs, [...stamps, ...theirs.changed]));
+  link.scan = scanOf('resync', resumeResync(step, link, theirs, [...marks, ...theirs.changed]));
 }
 
 export function startScrub({ state }: Step, link: Link, part?: readonly number[]): void {
   if (link.phase !== 'streaming' || (part !== undefined && link.scan !== undefined)) return;
   // Answers to its requests may still arrive.
   const inFlight = link.scan?.inFlight ?? new Map();
-  link.scan = { ...scanOf('scrub', part ?? state.stamps.keys(), part !== undefined), inFlight };
+  link.scan = { ...scanOf('scrub', part ?? state.marks.keys(), part !== undefined), inFlight };
   for (const piece of link.differing)
     if (part?.includes(Math.floor(piece / piecesPerExtent(state.config))) ?? true) link.differing.delete(piece);
 }

@@ -2,7 +2,7 @@ import { BLOCK_BYTES, type Write } from '../core/messages.ts';
 import type { PrimaryRunner } from './primary-runner.ts';
 
 // Replaying the journal writes the metadata of many past transactions, most of which is on the disk already. Those blocks lie all over
-// the device, and each would stamp its extent. The next backup would read that extent, and a machine that returns would compare it.
+// the device, and each would mark its extent. The next backup would read that extent, and a machine that returns would compare it.
 
 /** Writes only the blocks that differ from the copy's, or are damaged there. It needs whole blocks, and one write at a time. */
 export async function writeChangedBlocks(

@@ -42,7 +42,7 @@ export function readAll(fd: number, into: Buffer, position: number): Buffer {
   return into.fill(0, done);
 }
 
-/** Unknown entries are filled in without a stamp, so a table that has any gets no checksum. */
+/** Unknown entries are filled in without a mark, so a table that has any gets no checksum. */
 const crcOfTable = (table: Buffer): number => (table.includes(UNKNOWN_BYTES) ? UNKNOWN : crc32(table));
 
 export class ChecksumTables {

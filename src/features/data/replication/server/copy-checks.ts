@@ -9,7 +9,7 @@ import { EMPTY_HEADER } from '../core/copy.ts';
 import { GEOMETRY } from '../core/messages.ts';
 import { TABLE_BYTES } from './checksum-tables.ts';
 import type { CopyFiles } from './copy-files.ts';
-import { DAMAGE_FILE, describeCopy, readHeader, STAMP_BYTES, writeHeader } from './copy-layout.ts';
+import { DAMAGE_FILE, describeCopy, readHeader, MARK_BYTES, writeHeader } from './copy-layout.ts';
 
 // Work on a whole copy: finding its damage, and preparing a damaged one for its resync.
 
@@ -68,8 +68,8 @@ export async function resetCopy(dir: string, set: DataSetId, damage: string): Pr
   // Without a header, an interrupted reset is begun again.
   for (const name of ['header', 'checksums', 'summary.0', 'summary.1']) await rm(join(dir, name), { force: true });
   const extents = extentsWithData(join(dir, 'image'));
-  const stamps = Buffer.alloc(((extents.at(-1) ?? -1) + 1) * STAMP_BYTES);
-  for (const extent of extents) stamps.writeDoubleLE(1, extent * STAMP_BYTES);
+  const marks = Buffer.alloc(((extents.at(-1) ?? -1) + 1) * MARK_BYTES);
+  for (const extent of extents) marks.writeDoubleLE(1, extent * MARK_BYTES);
   const unknown = Buffer.alloc(TABLE_BYTES, 0xff);
   const checksums = await open(join(dir, 'checksums'), 'w', 0o600);
   try {
@@ -78,7 +78,7 @@ export async function resetCopy(dir: string, set: DataSetId, damage: string): Pr
   } finally {
     await checksums.close();
   }
-  await writeWhole(join(dir, 'stamps'), stamps);
+  await writeWhole(join(dir, 'stamps'), marks);
   await describeCopy(dir, set);
   await writeHeader(dir, { ...EMPTY_HEADER, term });
 }

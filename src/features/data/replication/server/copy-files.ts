@@ -20,7 +20,7 @@ import { crc32 } from 'node:zlib';
 import { syncDirectory } from '#adapters/data-dir/data-dir.ts';
 import { dataAfter, dropCache, SystemError } from '#storage/snapshots/system-calls.ts';
 import type { CopyHeader } from '../core/copy.ts';
-import { BLOCK_BYTES, type ExtentStamp, isCovered, type Period, type Range, type Write } from '../core/messages.ts';
+import { BLOCK_BYTES, type ExtentMark, isCovered, type Period, type Range, type Write } from '../core/messages.ts';
 import { ChecksumTables, readAll, writeAll } from './checksum-tables.ts';
 import { CopyImage } from './copy-image.ts';
 import {
@@ -28,14 +28,14 @@ import {
   DAMAGE_FILE,
   DamagedCopy,
   decodeHeader,
-  decodeStamps,
+  decodeMarks,
   decodeSummary,
   encodeHeader,
   encodeSummary,
   HEADER_SLOT_BYTES,
   ROLLED_BACK,
   type Seal,
-  STAMP_BYTES,
+  MARK_BYTES,
   type Summary,
   summaryPath,
   UNKNOWN,
@@ -79,7 +79,7 @@ export class CopyFiles {
   readonly dir: string;
   readonly image: CopyImage;
   /** As on disk. The copy core keeps them current. */
-  readonly stamps: Map<number, Period>;
+  readonly marks: Map<number, Period>;
   readonly wasClosed: boolean;
   readonly memory: CopyMemory;
   header: CopyHeader;
@@ -117,16 +117,16 @@ export class CopyFiles {
     if ((seal?.sequence ?? 0) < memory.sequence && !SKIPS_CHECKS) throw new DamagedCopy(ROLLED_BACK);
     this.#forgetWrites();
     this.wasClosed = seal?.isClosed === true;
-    this.stamps = decodeStamps(this.#content.stamps);
+    this.marks = decodeMarks(this.#content.stamps);
     const summary = SKIPS_CHECKS ? undefined : this.#readSummary();
-    if (summary?.extents.some(({ extent, stamp }) => (this.stamps.get(extent) ?? 0) < stamp))
+    if (summary?.extents.some(({ extent, period }) => (this.marks.get(extent) ?? 0) < period))
       throw new DamagedCopy('its file of stamps is damaged');
     this.#length = { image: summary?.imageBytes ?? 0, checksums: summary?.checksumsBytes ?? 0 };
     const crcs = new Map(summary?.extents.map(({ extent, crc }) => [extent, crc]));
-    const uncertain = [...this.stamps].flatMap(([extent, period]) =>
+    const uncertain = [...this.marks].flatMap(([extent, period]) =>
       period >= header.checkpoint && !this.wasClosed && !isCovered(header.bookmark, [extent, period]) ? [extent] : [],
     );
-    for (const extent of summary === undefined ? this.stamps.keys() : uncertain) crcs.set(extent, UNKNOWN);
+    for (const extent of summary === undefined ? this.marks.keys() : uncertain) crcs.set(extent, UNKNOWN);
     this.#tables = new ChecksumTables(fd.checksums, fd.image, crcs);
     this.image = new CopyImage(fd.image, this.#tables, uncertain, (bytes) => {
       this.#cachedBytes += bytes;
@@ -154,7 +154,7 @@ export class CopyFiles {
       // The prefetched blocks stay until they have probably been read, with as many writes in between.
       files.#cachedBytes = -2 * prefetchedBytes;
       files.verify();
-      const latestFirst = [...files.stamps].sort(([, a], [, b]) => b - a);
+      const latestFirst = [...files.marks].sort(([, a], [, b]) => b - a);
       for (const [i, [extent]] of latestFirst.slice(0, TABLES.onOpen).entries()) {
         files.#tables.verify(extent);
         if (i % TABLES.perCheck === 0) await nextTurn();
@@ -215,7 +215,7 @@ export class CopyFiles {
       .join();
     const isUncached = (this.#checks + 1) % UNCACHED_EVERY === 0;
     if (appearance !== this.#appearance || isUncached || this.#isWriting)
-      this.#dueChecks = 1 + Math.max(1, Math.ceil(this.stamps.size / TABLES.perCheck));
+      this.#dueChecks = 1 + Math.max(1, Math.ceil(this.marks.size / TABLES.perCheck));
     this.#appearance = appearance;
     if (this.#dueChecks-- > 0) this.verify();
     else this.#checks++;
@@ -243,7 +243,7 @@ export class CopyFiles {
       readAll(this.#fd.image, block, Math.max(0, this.#length.image - BLOCK_BYTES));
     }
     // A write that failed is repeated, and its table is not in the file yet.
-    const extents = this.#isWriting ? [] : [...this.stamps.keys()];
+    const extents = this.#isWriting ? [] : [...this.marks.keys()];
     for (let i = 0; i < Math.min(TABLES.perCheck, extents.length); i++)
       this.#tables.verify(extents[(this.#checks * TABLES.perCheck + i) % extents.length] ?? 0);
   }
@@ -285,14 +285,14 @@ export class CopyFiles {
     dropCache(this.#fd.image);
   }
 
-  async saveStamps(stamps: readonly ExtentStamp[]): Promise<void> {
+  async saveMarks(marks: readonly ExtentMark[]): Promise<void> {
     // One write for all of them: a new copy of a terabyte gets 65,536.
-    const first = stamps.reduce((least, [extent]) => Math.min(least, extent), Number.POSITIVE_INFINITY);
-    const last = stamps.reduce((most, [extent]) => Math.max(most, extent), first);
-    const bytes = Buffer.alloc((last + 1 - first) * STAMP_BYTES);
-    this.#content.stamps.subarray(first * STAMP_BYTES).copy(bytes);
-    for (const [extent, period] of stamps) bytes.writeDoubleLE(period, (extent - first) * STAMP_BYTES);
-    this.#overwrite('stamps', bytes, first * STAMP_BYTES);
+    const first = marks.reduce((least, [extent]) => Math.min(least, extent), Number.POSITIVE_INFINITY);
+    const last = marks.reduce((most, [extent]) => Math.max(most, extent), first);
+    const bytes = Buffer.alloc((last + 1 - first) * MARK_BYTES);
+    this.#content.stamps.subarray(first * MARK_BYTES).copy(bytes);
+    for (const [extent, period] of marks) bytes.writeDoubleLE(period, (extent - first) * MARK_BYTES);
+    this.#overwrite('stamps', bytes, first * MARK_BYTES);
     await sync(this.#fd.stamps);
   }
 
@@ -338,7 +338,7 @@ export class CopyFiles {
   /** Overwrites the file that the header does not name, which needs no free space. */
   async #saveSummary(): Promise<Pick<Seal, 'summaryFile' | 'summaryCrc'>> {
     for (const name of ['image', 'checksums'] as const) this.#requireWhole(name);
-    const extents = [...this.stamps].map(([extent, stamp]) => ({ extent, stamp, crc: this.#tables.crcOf(extent) }));
+    const extents = [...this.marks].map(([extent, period]) => ({ extent, period, crc: this.#tables.crcOf(extent) }));
     const bytes = encodeSummary({ imageBytes: this.#length.image, checksumsBytes: this.#length.checksums, extents });
     const summaryFile = 1 - (this.#seal?.summaryFile ?? 1);
     const path = summaryPath(this.dir, summaryFile);

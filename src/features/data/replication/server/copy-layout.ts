@@ -12,12 +12,13 @@ import { copiesDir } from './control.ts';
 // which has those of the extents' checksum tables, which have those of the blocks.
 
 const FORMAT_VERSION = 1;
+/** The file `stamps` has the write-intent marks. */
 export const COPY_FILES = ['image', 'stamps', 'checksums', 'header'] as const;
 /** Says why the copy cannot be trusted. It stays until the copy has been resynced. */
 export const DAMAGE_FILE = 'damaged';
 /** The header has two slots, written in turn, so that a torn write leaves the earlier one. */
 export const HEADER_SLOT_BYTES = 4096;
-export const STAMP_BYTES = 8;
+export const MARK_BYTES = 8;
 /** In place of a checksum. */
 export const UNKNOWN = 0xffff_ffff;
 /** Offsets in a slot. 0.3.0 reads and writes only what precedes `sequence`, and 0.6.0 what precedes `bookmark`. */
@@ -55,7 +56,7 @@ export interface Seal {
   /** Which of the two summary files is current. */
   readonly summaryFile: number;
   readonly summaryCrc: number;
-  /** The summary is exact for every extent. Otherwise it is for those stamped before the checkpoint, and those that the bookmark covers. */
+  /** The summary is exact for every extent. Otherwise it is for those marked before the checkpoint, and those that the bookmark covers. */
   readonly isClosed: boolean;
 }
 
@@ -69,7 +70,7 @@ export interface Summary {
   readonly imageBytes: number;
   readonly checksumsBytes: number;
   /** Each extent that has been written. `crc` is that of its checksum table, or UNKNOWN. */
-  readonly extents: readonly { readonly extent: number; readonly crc: number; readonly stamp: Period }[];
+  readonly extents: readonly { readonly extent: number; readonly crc: number; readonly period: Period }[];
 }
 
 export const copyDir = (dataDir: string, id: string): string => join(copiesDir(dataDir), id);
@@ -128,11 +129,11 @@ export function encodeSummary({ imageBytes, checksumsBytes, extents }: Summary):
   const bytes = Buffer.alloc((1 + extents.length) * SUMMARY_ROW_BYTES);
   bytes.writeDoubleLE(imageBytes, 0);
   bytes.writeDoubleLE(checksumsBytes, 8);
-  for (const [i, { extent, crc, stamp }] of extents.entries()) {
+  for (const [i, { extent, crc, period }] of extents.entries()) {
     const at = (1 + i) * SUMMARY_ROW_BYTES;
     bytes.writeUInt32LE(extent, at);
     bytes.writeUInt32LE(crc, at + 4);
-    bytes.writeDoubleLE(stamp, at + 8);
+    bytes.writeDoubleLE(period, at + 8);
   }
   return bytes;
 }
@@ -143,20 +144,20 @@ export function decodeSummary(bytes: Buffer, crc: number): Summary {
     throw new DamagedCopy('its summary file is damaged');
   const extents = Array.from({ length: bytes.length / SUMMARY_ROW_BYTES - 1 }, (_, i) => {
     const at = (1 + i) * SUMMARY_ROW_BYTES;
-    return { extent: bytes.readUInt32LE(at), crc: bytes.readUInt32LE(at + 4), stamp: bytes.readDoubleLE(at + 8) };
+    return { extent: bytes.readUInt32LE(at), crc: bytes.readUInt32LE(at + 4), period: bytes.readDoubleLE(at + 8) };
   });
   return { imageBytes: bytes.readDoubleLE(0), checksumsBytes: bytes.readDoubleLE(8), extents };
 }
 
 /** Throws DamagedCopy. */
-export function decodeStamps(bytes: Buffer): Map<number, Period> {
-  const stamps = new Map<number, Period>();
-  for (let extent = 0; (extent + 1) * STAMP_BYTES <= bytes.length; extent++) {
-    const period = bytes.readDoubleLE(extent * STAMP_BYTES);
+export function decodeMarks(bytes: Buffer): Map<number, Period> {
+  const marks = new Map<number, Period>();
+  for (let extent = 0; (extent + 1) * MARK_BYTES <= bytes.length; extent++) {
+    const period = bytes.readDoubleLE(extent * MARK_BYTES);
     if (!Number.isSafeInteger(period) || period < 0) throw new DamagedCopy('its file of stamps is damaged');
-    if (period > 0) stamps.set(extent, period);
+    if (period > 0) marks.set(extent, period);
   }
-  return stamps;
+  return marks;
 }
 
 /** Undefined if it cannot be read. */

@@ -61,7 +61,7 @@ export class CopyOpener {
   async inspect({ set, id, checkpoint, readsAll }: Parameters<ServerCalls['inspect']>[0]): Promise<CopyIntegrity> {
     const check = async (files: CopyFiles): Promise<void> => {
       requireComplete(files, checkpoint);
-      const certain = readsAll ? piecesOf(files.stamps.keys()).filter((piece) => !files.image.isUncertain(piece)) : [];
+      const certain = readsAll ? piecesOf(files.marks.keys()).filter((piece) => !files.image.isUncertain(piece)) : [];
       if (await hasDamageIn(files, certain)) throw new DamagedCopy('some of its blocks fail their checksums');
     };
     try {

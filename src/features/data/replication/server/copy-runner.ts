@@ -36,7 +36,7 @@ export class CopyRunner {
   constructor(files: CopyFiles, handlers: CopyHandlers) {
     this.files = files;
     this.#handlers = handlers;
-    this.state = createCopy(GEOMETRY, files.header, files.stamps);
+    this.state = createCopy(GEOMETRY, files.header, files.marks);
   }
 
   receive(message: ToCopy): void {
@@ -107,7 +107,7 @@ export class CopyRunner {
 
   /** A failed sync is never repeated: the kernel may have dropped the pages, and would report success the second time. */
   #failed(effect: CopyEffect, error: Error): void {
-    if (error instanceof DamagedCopy || (effect.type !== 'write' && effect.type !== 'save-stamps')) this.fail(error);
+    if (error instanceof DamagedCopy || (effect.type !== 'write' && effect.type !== 'save-marks')) this.fail(error);
     else if (!this.#isStopped) {
       setTimeout(() => this.#attempt(effect), RETRY_MS);
       this.#handlers.onError(error, true);
@@ -127,8 +127,8 @@ export class CopyRunner {
         this.#post({ type: 'written' });
         this.#handlers.onWritten?.();
         break;
-      case 'save-stamps':
-        later(files.saveStamps(effect.stamps), { type: 'stamps-saved', stamps: effect.stamps });
+      case 'save-marks':
+        later(files.saveMarks(effect.marks), { type: 'marks-saved', marks: effect.marks });
         break;
       case 'sync':
         if (effect.header === undefined && files.syncIfQuick()) this.#post({ type: 'synced' });

@@ -60,10 +60,10 @@ export class DamageWatch {
 
   async #checkAll(): Promise<void> {
     const runner = this.#runner;
-    const { stamps, lost } = runner.state;
+    const { marks, lost } = runner.state;
     this.#isChecking = true;
     try {
-      for await (const piece of damagedAmong((into, at) => runner.readChecked(into, at), piecesOf(stamps.keys()))) {
+      for await (const piece of damagedAmong((into, at) => runner.readChecked(into, at), piecesOf(marks.keys()))) {
         await runner.repair(piece);
         while (lost.size >= MAX_DAMAGED && !runner.isClosed) await delay(PAUSE_MS);
       }

@@ -3,7 +3,7 @@ import { totalmem } from 'node:os';
 import { join } from 'node:path';
 import { dataAfter, dropCache } from '#storage/snapshots/system-calls.ts';
 import { GEOMETRY } from '../core/messages.ts';
-import { decodeStamps } from './copy-layout.ts';
+import { decodeMarks } from './copy-layout.ts';
 
 const LIMIT_BYTES = Math.min(256 * 1024 ** 2, totalmem() / 16);
 const READ_BYTES = 1024 ** 2;
@@ -19,7 +19,7 @@ export class Prefetch {
   /** Stops as soon as `isWanted` is false. */
   async run(dir: string, isWanted: () => boolean): Promise<void> {
     const { extentBytes } = GEOMETRY;
-    const latestFirst = [...decodeStamps(await readFile(join(dir, 'stamps')))].sort(([, a], [, b]) => b - a);
+    const latestFirst = [...decodeMarks(await readFile(join(dir, 'stamps')))].sort(([, a], [, b]) => b - a);
     const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
     const image = await open(join(dir, 'image'));
     try {

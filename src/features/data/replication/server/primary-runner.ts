@@ -94,7 +94,7 @@ export class PrimaryRunner {
           term,
           record,
           plan,
-          stamps: files.stamps,
+          marks: files.marks,
           own: message,
           hasCrashed: !files.wasClosed && mode !== 'resume',
           damaged,
@@ -205,7 +205,7 @@ export class PrimaryRunner {
   #discard(from: number, to: number, done: () => void): void {
     const { extentBytes } = GEOMETRY;
     let extent = Math.floor(from / extentBytes);
-    while (extent * extentBytes < to && !this.state.stamps.has(extent)) extent++;
+    while (extent * extentBytes < to && !this.state.marks.has(extent)) extent++;
     const [offset, end] = [Math.max(from, extent * extentBytes), Math.min(to, (extent + 1) * extentBytes)];
     if (offset >= end) done();
     else {

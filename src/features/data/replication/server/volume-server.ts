@@ -199,12 +199,12 @@ export class VolumeServer {
     scrubPart: async ({ set, doneBytes }) => {
       const volume = this.#mounted(set);
       const runner = volume.runner as PrimaryRunner;
-      const { stamps, config } = runner.state;
+      const { marks, config } = runner.state;
       const links = [...runner.state.links.values()].filter(({ phase }) => phase === 'streaming');
       if (links.length === 0 || links.some(({ scan }) => scan)) throw new Error('no copy can be compared now');
-      const totalBytes = stamps.size * GEOMETRY.extentBytes;
+      const totalBytes = marks.size * GEOMETRY.extentBytes;
       const { start, end } = nextPart(doneBytes, totalBytes, SCRUB_PART_BYTES);
-      const all = [...stamps.keys()].sort((a, b) => a - b);
+      const all = [...marks.keys()].sort((a, b) => a - b);
       runner.post({ type: 'scrub', extents: all.slice(start / GEOMETRY.extentBytes, end / GEOMETRY.extentBytes) });
       const scans = links.map(({ scan }) => scan);
       while (volume.phase === 'mounted' && links.some(({ scan }, i) => scan && scan === scans[i]))

@@ -1,33 +1,26 @@
 import { TaskOrgError } from '#model/errors.ts';
 import { assertNever } from '#model/ids.ts';
 import { MAX_VOLUME_BYTES } from '#model/task-replication.ts';
-import {
-  BLOCK_BYTES,
-  type Bookmark,
-  type ExtentStamp,
-  type FromCopy,
-  GEOMETRY,
-  type ToCopy,
-} from '../core/messages.ts';
+import { BLOCK_BYTES, type Bookmark, type ExtentMark, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
 
 // The replication stream, version 1. A frame (`model/framing.ts`) holds a type byte, three numbers as little-endian doubles, and a
-// payload. A list of stamps is pairs of such numbers. 0.3.0 ignores the numbers that it does not use, and is never sent `set-aside`.
+// payload. A list of marks is pairs of such numbers. 0.3.0 ignores the numbers that it does not use, and is never sent `set-aside`.
 // 0.6.0 ignores the third number of `hello` and the payload of `flush`, and is sent neither `checkedWrite` nor `extendedState`.
 
 export const WIRE_VERSION = 1;
 export const LENGTH_BYTES = 4;
 const HEAD_BYTES = 25;
-const STAMP_BYTES = 16;
+const MARK_BYTES = 16;
 const MAX_EXTENTS = MAX_VOLUME_BYTES / GEOMETRY.extentBytes;
 export const MAX_WRITE_BYTES = 1024 ** 2;
 /** A block of 4 KiB has a checksum of 4 bytes. */
 const withChecksums = (bytes: number): number => bytes + bytes / 1024;
 const MAX_HASH_BYTES = 64;
-export const MAX_BODY_BYTES = HEAD_BYTES + (1 + MAX_EXTENTS) * STAMP_BYTES;
+export const MAX_BODY_BYTES = HEAD_BYTES + (1 + MAX_EXTENTS) * MARK_BYTES;
 
 const TO_COPY = {
   hello: 1,
-  stamps: 2,
+  marks: 2,
   write: 3,
   discard: 4,
   flush: 5,
@@ -49,25 +42,25 @@ function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array,
   return bytes;
 }
 
-function stampBytes(stamps: readonly ExtentStamp[]): Buffer {
-  const bytes = Buffer.allocUnsafe(stamps.length * STAMP_BYTES);
-  for (const [i, [extent, period]] of stamps.entries()) {
-    bytes.writeDoubleLE(extent, i * STAMP_BYTES);
-    bytes.writeDoubleLE(period, i * STAMP_BYTES + 8);
+function markBytes(marks: readonly ExtentMark[]): Buffer {
+  const bytes = Buffer.allocUnsafe(marks.length * MARK_BYTES);
+  for (const [i, [extent, period]] of marks.entries()) {
+    bytes.writeDoubleLE(extent, i * MARK_BYTES);
+    bytes.writeDoubleLE(period, i * MARK_BYTES + 8);
   }
   return bytes;
 }
 
-/** It has the form of a stamp. Extent 0 stands for none. */
-const bookmarkBytes = (bookmark?: Bookmark): Buffer => stampBytes([[bookmark?.extent ?? 0, bookmark?.period ?? 0]]);
+/** It has the form of a mark. Extent 0 stands for none. */
+const bookmarkBytes = (bookmark?: Bookmark): Buffer => markBytes([[bookmark?.extent ?? 0, bookmark?.period ?? 0]]);
 
 /** The frame has its own copy of the message's data. */
 export function encodeToCopy(message: ToCopy): Buffer {
   switch (message.type) {
     case 'hello':
       return frameOf(TO_COPY.hello, [message.term, WIRE_VERSION, Number(message.isExtended === true)]);
-    case 'stamps':
-      return frameOf(TO_COPY.stamps, [], stampBytes(message.stamps));
+    case 'marks':
+      return frameOf(TO_COPY.marks, [], markBytes(message.marks));
     case 'write': {
       const { offset, length, period, data, checksums } = message;
       if (message.isPiece) return frameOf(TO_COPY.piece, [offset / length, period], data, checksums);
@@ -97,7 +90,7 @@ export function encodeFromCopy(message: FromCopy): Buffer {
         message.isExtended ? FROM_COPY.extendedState : FROM_COPY.state,
         [message.checkpoint, message.period, message.confirmed],
         message.isExtended ? bookmarkBytes(message.bookmark) : undefined,
-        stampBytes(message.changed),
+        markBytes(message.changed),
       );
     case 'flushed':
       return frameOf(FROM_COPY.flushed, [message.count]);
@@ -128,16 +121,16 @@ function split(body: Uint8Array): { type: number; a: number; b: number; c: numbe
   return { type: bytes.readUInt8(0), a, b, c, payload: bytes.subarray(HEAD_BYTES) };
 }
 
-function stampsIn(payload: Buffer): ExtentStamp[] {
-  check(payload.length % STAMP_BYTES === 0, 'a stamp is cut short');
-  return Array.from({ length: payload.length / STAMP_BYTES }, (_, i) => [
-    whole(payload.readDoubleLE(i * STAMP_BYTES), MAX_EXTENTS - 1),
-    whole(payload.readDoubleLE(i * STAMP_BYTES + 8)),
+function marksIn(payload: Buffer): ExtentMark[] {
+  check(payload.length % MARK_BYTES === 0, 'a stamp is cut short');
+  return Array.from({ length: payload.length / MARK_BYTES }, (_, i) => [
+    whole(payload.readDoubleLE(i * MARK_BYTES), MAX_EXTENTS - 1),
+    whole(payload.readDoubleLE(i * MARK_BYTES + 8)),
   ]);
 }
 
 function bookmarkIn(payload: Buffer): Bookmark | undefined {
-  const [[extent, period] = [0, 0]] = stampsIn(payload.subarray(0, STAMP_BYTES));
+  const [[extent, period] = [0, 0]] = marksIn(payload.subarray(0, MARK_BYTES));
   return extent === 0 ? undefined : { extent, period };
 }
 
@@ -148,8 +141,8 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
     case TO_COPY.hello:
       check(b === WIRE_VERSION, `version ${b}`);
       return { type: 'hello', term: a, isExtended: c > 0 };
-    case TO_COPY.stamps:
-      return { type: 'stamps', stamps: stampsIn(payload) };
+    case TO_COPY.marks:
+      return { type: 'marks', marks: marksIn(payload) };
     case TO_COPY.write:
     case TO_COPY.checkedWrite:
     case TO_COPY.discard: {
@@ -190,9 +183,9 @@ export function decodeFromCopy(body: Uint8Array): FromCopy {
   const { type, a, b, c, payload } = split(body);
   switch (type) {
     case FROM_COPY.state:
-      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed: stampsIn(payload) };
+      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed: marksIn(payload) };
     case FROM_COPY.extendedState: {
-      const [bookmark, changed] = [bookmarkIn(payload), stampsIn(payload.subarray(STAMP_BYTES))];
+      const [bookmark, changed] = [bookmarkIn(payload), marksIn(payload.subarray(MARK_BYTES))];
       return { type: 'state', checkpoint: a, period: b, confirmed: c, changed, isExtended: true, bookmark };
     }
     case FROM_COPY.flushed:

@@ -1,4 +1,4 @@
-import { GEOMETRY, type Period, type Range, stampsSince } from '../core/messages.ts';
+import { GEOMETRY, type Period, type Range, marksSince } from '../core/messages.ts';
 import type { Writes } from './control.ts';
 import type { MountedVolume } from './mounted-volume.ts';
 import { FORGETS_WRITES } from './planted-defects.ts';
@@ -6,7 +6,7 @@ import type { PrimaryRunner } from './primary-runner.ts';
 
 // Tells a backup which parts of the device have been written since an earlier one.
 
-/** After a checkpoint, the first write to each extent waits for its stamp. So frequent backups share one. */
+/** After a checkpoint, the first write to each extent waits for its mark. So frequent backups share one. */
 const MIN_CHECKPOINT_MS = 10_000;
 
 const checkpointAt = new WeakMap<PrimaryRunner, number>();
@@ -20,12 +20,12 @@ export function writtenSince(volume: Pick<MountedVolume, 'id' | 'runner'>, since
     checkpointAt.set(runner, performance.now());
     void runner.checkpoint();
   }
-  const stamps = since === undefined || FORGETS_WRITES ? [] : stampsSince(state.stamps, since);
+  const marks = since === undefined || FORGETS_WRITES ? [] : marksSince(state.marks, since);
   const written: Range[] = [];
-  for (const [extent] of stamps.sort(([a], [b]) => a - b)) {
+  for (const [extent] of marks.sort(([a], [b]) => a - b)) {
     const [offset, last] = [extent * GEOMETRY.extentBytes, written.at(-1)];
     const joined = last !== undefined && last.offset + last.length === offset ? written.pop() : undefined;
     written.push({ offset: joined?.offset ?? offset, length: (joined?.length ?? 0) + GEOMETRY.extentBytes });
   }
-  return { id: volume.id, period: state.stamp, written };
+  return { id: volume.id, period: state.writePeriod, written };
 }

@@ -33,8 +33,8 @@ test('flushes that arrive during a sync share the next one, and an unchanged hea
   expect(synced()).toEqual([{ type: 'reply', message: { type: 'flushed', count: 2 } }]);
 });
 
-/** Writes pieces at these offsets, with a disk that saves stamps before the next write. */
-function stampsFor(offsets: readonly number[], length = 8) {
+/** Writes pieces at these offsets, with a disk that saves marks before the next write. */
+function marksFor(offsets: readonly number[], length = 8) {
   const state = createCopy({ extentBytes: 16, pieceBytes: 8, deviceBytes: 160 }, HEADER, new Map());
   const waited: number[] = [];
   for (const offset of offsets) {
@@ -42,20 +42,19 @@ function stampsFor(offsets: readonly number[], length = 8) {
     const effects = stepCopy(state, { type: 'message', message });
     if (!effects.some(({ type }) => type === 'write')) waited.push(offset);
     for (const effect of effects)
-      if (effect.type === 'save-stamps')
-        effects.push(...stepCopy(state, { type: 'stamps-saved', stamps: effect.stamps }));
+      if (effect.type === 'save-marks') effects.push(...stepCopy(state, { type: 'marks-saved', marks: effect.marks }));
     stepCopy(state, { type: 'written' });
   }
-  return { waited, stamped: [...state.stamps.keys()] };
+  return { waited, marked: [...state.marks.keys()] };
 }
 
-test('sequential writes wait only for their first stamp, and nothing is stamped beyond the device', () => {
-  const { waited, stamped } = stampsFor(Array.from({ length: 16 }, (_, i) => 8 * i));
-  expect([waited, Math.max(...stamped)]).toEqual([[0], 7]);
-  expect(stampsFor([96, 104, 112, 120, 128, 136, 144, 152]).stamped).toEqual([6, 7, 8, 9]);
+test('sequential writes wait only for their first mark, and nothing is marked beyond the device', () => {
+  const { waited, marked } = marksFor(Array.from({ length: 16 }, (_, i) => 8 * i));
+  expect([waited, Math.max(...marked)]).toEqual([[0], 7]);
+  expect(marksFor([96, 104, 112, 120, 128, 136, 144, 152]).marked).toEqual([6, 7, 8, 9]);
 });
 
-test('small or scattered writes stamp only their own extents', () => {
-  expect(stampsFor([0, 4, 8, 12], 4).stamped).toEqual([0]);
-  expect(stampsFor([0, 64, 128]).stamped).toEqual([0, 4, 8]);
+test('small or scattered writes mark only their own extents', () => {
+  expect(marksFor([0, 4, 8, 12], 4).marked).toEqual([0]);
+  expect(marksFor([0, 64, 128]).marked).toEqual([0, 4, 8]);
 });

@@ -28,7 +28,7 @@ function openPrimary(changes: Partial<CopyPlan> = {}) {
       self: SELF,
       record,
       plan,
-      stamps: new Map([[0, 1]]),
+      marks: new Map([[0, 1]]),
       own: report(2),
       hasCrashed: false,
       damaged: [],
@@ -142,7 +142,7 @@ test('a checkpoint does not begin during a write', () => {
   post({ type: 'written' });
   post({ type: 'write', request: 2, write: WRITE });
   advance(config.checkpointMs);
-  expect(state.stamp).toBe(period);
+  expect(state.writePeriod).toBe(period);
   expect(post({ type: 'written' }).filter((one) => one.type === 'send' && one.node === REPLICA)).toMatchObject([
     { message: { type: 'write', period } },
     { message: { type: 'flush', period: period + 2 } },
@@ -224,7 +224,7 @@ describe('a scrub', () => {
   test('of a part keeps the differences elsewhere, and turns into a whole one if it finds damage', () => {
     const { state, post, flushed } = openPrimary();
     const link = state.links.get(REPLICA);
-    (state.stamps as Map<number, number>).set(5, 1);
+    (state.marks as Map<number, number>).set(5, 1);
     link?.differing.add(0).add(41);
     expect(sent(post({ type: 'scrub', extents: [5] }), 'digest')).toHaveLength(1);
     expect([...(link?.differing ?? [])]).toEqual([0]);
