@@ -66,7 +66,7 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
       },
       onStruck: exits.struck,
       onRejected: (error) => void exits.rejected(error),
-      onHeldOff: ({ peer: id, what, heldOffMs }) =>
+      onBanned: ({ peer: id, what, heldOffMs }) =>
         notices.post({ type: 'held-off', peer: id, what, forMs: heldOffMs, at: clock.wall() }),
       onMessage: driver.onMessage,
       onGossip: driver.onGossip,

@@ -101,7 +101,7 @@ export interface TransportHandlers {
   /** A member refuses this peer as too old (wrong_version) or as a duplicate of a running one (already_exists). */
   onRejected?(error: TaskOrgError): void;
   /** A member was disconnected for what it sends, and is refused for a while. */
-  onHeldOff?(misconduct: Misconduct): void;
+  onBanned?(misconduct: Misconduct): void;
   onMessage(from: NodeId, channel: Channel, payload: Uint8Array): void;
   /** Verified gossip (StrictSign): `from` is the signer. */
   onGossip(from: NodeId, topic: Topic, payload: Uint8Array): void;

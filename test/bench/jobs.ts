@@ -125,8 +125,8 @@ const measureQueue: Measurement = async (context, lab, hosts, fleet, count) => {
   const { items } = await fleet.request<JobPage>('GET', '/v1/jobs?prefix=backlog');
   const placed = items.map((job) => Number(job.placedAt));
   const [from, to] = [Math.min(...placed), Math.max(...placed)];
-  const heldMs = items.reduce((sum, job) => sum + Math.min(to, Number(job.finishedAt)) - Number(job.placedAt), 0);
-  add(IDLE, '%', [100 * (1 - heldMs / (cores * (to - from)))]);
+  const busyMs = items.reduce((sum, job) => sum + Math.min(to, Number(job.finishedAt)) - Number(job.placedAt), 0);
+  add(IDLE, '%', [100 * (1 - busyMs / (cores * (to - from)))]);
 
   const agents = hosts.flatMap((host) => lab.pids(host)).filter((pid) => isAgentCommand(commandLine(pid)));
   const finishedAfter = async (more: number): Promise<number> => {

@@ -7,7 +7,7 @@ import type { TaskDocument } from '#chaos/scenario/types.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { Accepted } from './accepted.ts';
 import { type ReplicaLife, closestHandover, endOf, overlapsOf, recoveriesOf, type Strike } from './overlap.ts';
-import { type CampaignReport, campaignHeld } from './report.ts';
+import { type CampaignReport, campaignPassed } from './report.ts';
 import { type CampaignSize, KILL_KINDS, PARTITION_KINDS, type Round, scheduleOf } from './schedule.ts';
 import { FaultInjector } from './fault-injector.ts';
 import { TICK_MS, TickFiles, tickCommand, uptimeMs } from './witness.ts';
@@ -111,7 +111,7 @@ class Campaign {
       }
     }
     const report = this.#report(done, failure);
-    if (!campaignHeld(report)) this.#keepEvidence(`failed-${seed}`);
+    if (!campaignPassed(report)) this.#keepEvidence(`failed-${seed}`);
     return report;
   }
 

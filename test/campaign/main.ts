@@ -12,7 +12,7 @@ import { number, oneOf } from './options.ts';
 import { runPowerCuts } from './power-cuts/campaign.ts';
 import { formatPowerCuts, powerCutsPassed } from './power-cuts/report.ts';
 import { replicationMain } from './replication/main.ts';
-import { campaignHeld, formatCampaign } from './report.ts';
+import { campaignPassed, formatCampaign } from './report.ts';
 import { yearMain } from './year/main.ts';
 
 const DEFAULTS = { hosts: '5', kills: '300', partitions: '60', freezes: '20' };
@@ -123,7 +123,7 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
       log,
     });
     out(values.json ? JSON.stringify(report) : formatCampaign(report));
-    return campaignHeld(report) ? 0 : 1;
+    return campaignPassed(report) ? 0 : 1;
   } catch (error) {
     err(`campaign: ${error instanceof Error ? error.message : String(error)}`);
     return 2;

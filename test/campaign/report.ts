@@ -30,7 +30,7 @@ export interface CampaignReport {
 const sum = (counts: Readonly<Record<string, number>>): number => Object.values(counts).reduce((a, b) => a + b, 0);
 
 /** Enforced: nothing doubled, nothing lost. Not enforced: the witness must have seen doubles. */
-export function campaignHeld(report: CampaignReport): boolean {
+export function campaignPassed(report: CampaignReport): boolean {
   if (report.failure !== undefined || report.lost.length > 0) return false;
   return report.enforced ? report.overlaps.length === 0 : report.overlaps.length > 0;
 }
@@ -70,8 +70,8 @@ export function formatCampaign(report: CampaignReport): string {
 }
 
 function verdict(report: CampaignReport): string {
-  if (report.enforced) return campaignHeld(report) ? 'nothing lost, nothing doubled' : 'FAILED';
-  return campaignHeld(report)
+  if (report.enforced) return campaignPassed(report) ? 'nothing lost, nothing doubled' : 'FAILED';
+  return campaignPassed(report)
     ? 'without enforcement the witness sees overlaps, as it must'
     : 'FAILED: the witness saw none';
 }

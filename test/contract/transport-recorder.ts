@@ -31,7 +31,7 @@ export class Recorder implements TransportHandlers {
     throw new TaskOrgError('refused', 'nobody joins here');
   };
 
-  onHeldOff: (misconduct: Misconduct) => void = () => {};
+  onBanned: (misconduct: Misconduct) => void = () => {};
   onConnected = (peer: NodeId): void => this.#note({ type: 'connected', peer });
   onDisconnected = (peer: NodeId): void => this.#note({ type: 'disconnected', peer });
   onDialFailed = (peer: NodeId, refused: boolean): void => this.#note({ type: 'dial-failed', peer, refused });

@@ -75,17 +75,17 @@ function checkSettled(world: World): void {
   const state = world.leader()?.peer?.state();
   if (state === undefined) throw new InvariantViolation('progress', 'no leader');
   for (const task of state.tasks.values()) {
-    const held = task.slots[0]?.state;
+    const slotState = task.slots[0]?.state;
     if (task.spec.job !== undefined) continue;
     const hasRoom = (node: NodeId): boolean =>
       cores([task, ...tasksOn(state, node).filter((other) => rank(other) >= rank(task))]) <= CORES;
     const isRight =
-      held?.kind === 'assigned'
-        ? [...world.machine(held.node).replicas.values()].some(({ desired }) => desired.taskId === task.id)
+      slotState?.kind === 'assigned'
+        ? [...world.machine(slotState.node).replicas.values()].some(({ desired }) => desired.taskId === task.id)
         : ![...state.peers.keys()].some(hasRoom);
     if (!isRight) {
       const reason = world.leader()?.peer?.waiting().get(task.id)?.reason;
-      throw new InvariantViolation('progress', `${task.id} is ${held?.kind} and does not run: ${reason}`);
+      throw new InvariantViolation('progress', `${task.id} is ${slotState?.kind} and does not run: ${reason}`);
     }
   }
 }

@@ -43,8 +43,8 @@ test.skipIf(lacks('soak', 'volumes'))(
     cluster.extras.set(2, { env: { LD_PRELOAD: new SlowFlush(cluster.dir, 500).library } });
     await cluster.launch(2, await cluster.client(1).createToken(1));
     const image = () => join(task.copiesOn(2)[0] ?? '', 'image');
-    const heldBytes = () => statSync(image()).blocks * 512;
-    const reaches = (mib: number) => until(`the copy has ${mib} MiB`, task.waitMs, () => heldBytes() >= mib * MIB);
+    const storedBytes = () => statSync(image()).blocks * 512;
+    const reaches = (mib: number) => until(`the copy has ${mib} MiB`, task.waitMs, () => storedBytes() >= mib * MIB);
     await reaches(96);
     for (const command of [['ps'], ['volume', 'ls']])
       expect(await task.cli(...command)).toMatch(/catching up 1\/2 \(node2 [1-9]\d%\)/);
@@ -53,7 +53,7 @@ test.skipIf(lacks('soak', 'volumes'))(
     await reaches(256);
     await cluster.kill(2);
 
-    const leftBytes = DATA_BYTES - heldBytes();
+    const leftBytes = DATA_BYTES - storedBytes();
     cluster.extras.delete(2);
     await cluster.launch(2);
     await task.inSync();

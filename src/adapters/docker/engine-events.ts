@@ -159,12 +159,12 @@ async function answers(api: EngineApi, signal: AbortSignal, timeoutMs = PING_TIM
 
 async function eachLine(stream: Readable, take: (line: string) => Promise<void>): Promise<void> {
   const decoder = new TextDecoder();
-  let held = '';
+  let buffered = '';
   for await (const chunk of stream) {
-    held += decoder.decode(chunk as Uint8Array, { stream: true });
-    const lines = held.split('\n');
-    held = lines.pop() ?? '';
-    if (held.length > LINE_LIMIT) throw new Error('an endless line in the event stream');
+    buffered += decoder.decode(chunk as Uint8Array, { stream: true });
+    const lines = buffered.split('\n');
+    buffered = lines.pop() ?? '';
+    if (buffered.length > LINE_LIMIT) throw new Error('an endless line in the event stream');
     for (const line of lines) if (line !== '') await take(line);
   }
 }

@@ -152,7 +152,7 @@ export class AdmissionGate {
   onOpen(connection: Connection): void {
     if (this.#visitors.has(connection.id)) return;
     const peer = nodeId(connection.remotePeer.toString());
-    if (this.#conduct.heldOff(peer)) {
+    if (this.#conduct.isBanned(peer)) {
       this.#counters.add('refused_held_off');
       abortConnection(connection, 'it is held off for what it sent');
       return;
@@ -286,7 +286,7 @@ export class AdmissionGate {
     this.#strangers--;
     this.#counters.add('admitted');
     this.#conduct.spend(visitor.peer, 'connections');
-    if (this.#conduct.heldOff(visitor.peer)) return;
+    if (this.#conduct.isBanned(visitor.peer)) return;
     channel.close().catch(() => {});
     this.#hooks.onAdmitted(visitor.connection, visitor.peer, remote.isBulk || this.#hooks.isBulk(visitor.connection));
   }

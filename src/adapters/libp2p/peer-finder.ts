@@ -38,7 +38,7 @@ export interface FinderHooks {
   dialer(): AddressDialer | undefined;
   readonly relays: Relays;
   ownAddresses(): readonly string[];
-  heldOff(peer: NodeId): boolean;
+  isBanned(peer: NodeId): boolean;
   /** Whether a connection from this IP address is not admitted yet. */
   isPendingFrom(ip: string): boolean;
   /** `refused`: nobody listens where the peer was, so its process is gone. */
@@ -110,7 +110,7 @@ export class PeerFinder {
     const dialer = this.#hooks.dialer();
     if (!dialer) throw new TaskOrgError('unreachable', 'the transport is not running');
     if (!this.#book.isKnown(to)) throw new TaskOrgError('not_admitted', `${to} is not in the allow-list`);
-    if (this.#hooks.heldOff(to))
+    if (this.#hooks.isBanned(to))
       throw new TaskOrgError('unreachable', `${to} is held off for what it sent`, { retryable: true });
     const direct = this.#handshakes.get(to) ?? this.#race(dialer, to, signal);
     const relayed = this.#dialRelayed(to, direct, signal);

@@ -8,7 +8,7 @@ import type { Counters } from './counters.ts';
 
 // What a member may cost the others. Each kind of traffic has a budget per peer (a token bucket), many times what an honest
 // peer of the largest cluster comes to. What is over it is dropped, which every protocol here bears, as it bears loss. Who owes
-// as much again is held off: disconnected, and refused for a while. Budgets are per kind, so that a flood of one kind never
+// as much again is banned: disconnected, and refused for a while. Budgets are per kind, so that a flood of one kind never
 // uses the budget of another, and per peer, so that it never uses that of others.
 
 export interface Budget {
@@ -44,9 +44,9 @@ export const BUDGETS = {
 } as const satisfies Readonly<Record<Channel | string, Budget>>;
 export type Lane = keyof typeof BUDGETS;
 
-export const FIRST_HOLD_MS = 10_000;
-const LONGEST_HOLD_MS = 600_000;
-/** Held off again within this time of the last, a peer is held off twice as long. */
+export const FIRST_BAN_MS = 10_000;
+const LONGEST_BAN_MS = 600_000;
+/** Banned again within this time of the last, a peer is banned twice as long. */
 const FORGIVEN_MS = 3_600_000;
 
 interface Bucket {
@@ -60,14 +60,14 @@ interface Account {
   lane: Lane | null;
   /** Last time that anything was dropped. */
   at: number;
-  holds: number;
-  heldUntil: number;
+  bans: number;
+  bannedUntil: number;
 }
 
 export interface RateLimiterHooks {
   /** Monotonic milliseconds. */
   now(): number;
-  onHeldOff(peer: NodeId, misconduct: Misconduct): void;
+  onBanned(peer: NodeId, misconduct: Misconduct): void;
 }
 
 export class RateLimiter {
@@ -88,7 +88,7 @@ export class RateLimiter {
   spend(peer: NodeId, lane: Lane, amount = 1): boolean {
     const account = this.#account(peer);
     const now = this.#hooks.now();
-    if (now < account.heldUntil) return false;
+    if (now < account.bannedUntil) return false;
     const { perSecond, burst } = this.#budgets[lane];
     const bucket = account.buckets.get(lane) ?? { level: burst, at: now };
     account.buckets.set(lane, bucket);
@@ -100,7 +100,7 @@ export class RateLimiter {
     account.lane = lane;
     account.dropped++;
     account.at = now;
-    if (bucket.level < -burst) this.#holdOff(peer, account, now);
+    if (bucket.level < -burst) this.#ban(peer, account, now);
     return false;
   }
 
@@ -110,9 +110,9 @@ export class RateLimiter {
     if (bucket) bucket.level++;
   }
 
-  heldOff(peer: NodeId): boolean {
+  isBanned(peer: NodeId): boolean {
     const account = this.#accounts.get(peer);
-    return account !== undefined && this.#hooks.now() < account.heldUntil;
+    return account !== undefined && this.#hooks.now() < account.bannedUntil;
   }
 
   /** Members of whom something was dropped within the last hour, for people to see. */
@@ -132,7 +132,7 @@ export class RateLimiter {
   #account(peer: NodeId): Account {
     let account = this.#accounts.get(peer);
     if (account === undefined) {
-      account = { buckets: new Map(), dropped: 0, lane: null, at: 0, holds: 0, heldUntil: 0 };
+      account = { buckets: new Map(), dropped: 0, lane: null, at: 0, bans: 0, bannedUntil: 0 };
       this.#accounts.set(peer, account);
       // Strangers come and go: the oldest account that owes nothing goes first.
       if (this.#accounts.size > 2 * LIMITS.peers) {
@@ -143,20 +143,20 @@ export class RateLimiter {
     return account;
   }
 
-  #holdOff(peer: NodeId, account: Account, now: number): void {
-    if (now - account.heldUntil > FORGIVEN_MS) account.holds = 0;
-    account.heldUntil = now + backoffMs(FIRST_HOLD_MS, LONGEST_HOLD_MS, account.holds++);
+  #ban(peer: NodeId, account: Account, now: number): void {
+    if (now - account.bannedUntil > FORGIVEN_MS) account.bans = 0;
+    account.bannedUntil = now + backoffMs(FIRST_BAN_MS, LONGEST_BAN_MS, account.bans++);
     // It comes back with nothing owed.
     account.buckets.clear();
     this.#counters.add('held_off');
     const misconduct = this.#describe(peer, account, now);
     this.#log.warn({ peer, what: misconduct.what, heldOffMs: misconduct.heldOffMs }, 'a member is held off');
-    this.#hooks.onHeldOff(peer, misconduct);
+    this.#hooks.onBanned(peer, misconduct);
   }
 
   #describe(peer: NodeId, account: Account, now: number): Misconduct {
     const { what } = this.#budgets[account.lane ?? 'bytes'];
-    const heldOffMs = Math.max(0, Math.round(account.heldUntil - now));
+    const heldOffMs = Math.max(0, Math.round(account.bannedUntil - now));
     return { peer, what: `sends more ${what} than it may`, dropped: account.dropped, heldOffMs };
   }
 }

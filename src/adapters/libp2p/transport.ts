@@ -75,7 +75,7 @@ export class Libp2pTransport implements Transport {
     this.#conduct = new RateLimiter(
       {
         now: () => performance.now(),
-        onHeldOff: (peer, misconduct) => this.#onHeldOff(peer, misconduct),
+        onBanned: (peer, misconduct) => this.#onBanned(peer, misconduct),
       },
       this.#counters,
       this.#log,
@@ -130,7 +130,7 @@ export class Libp2pTransport implements Transport {
         dialer,
         relays: this.#paths.relays,
         ownAddresses: () => this.#listening(),
-        heldOff: (peer) => this.#conduct.heldOff(peer),
+        isBanned: (peer) => this.#conduct.isBanned(peer),
         isPendingFrom: (ip) => this.#allowance.isPendingFrom(ip),
         onDialFailed: (peer, refused) => this.#onDialFailed(peer, refused),
       },
@@ -361,10 +361,10 @@ export class Libp2pTransport implements Transport {
     this.#guard(() => this.#handlers?.onDisconnected(peer, this.#idle.suspended.has(peer)));
   }
 
-  #onHeldOff(peer: NodeId, misconduct: Misconduct): void {
+  #onBanned(peer: NodeId, misconduct: Misconduct): void {
     // Out of the stack of whatever it was that came from it.
     queueMicrotask(() => this.#links.cut(peer));
-    this.#guard(() => this.#handlers?.onHeldOff?.(misconduct));
+    this.#guard(() => this.#handlers?.onBanned?.(misconduct));
   }
 
   #onDialFailed(peer: NodeId, refused: boolean): void {

@@ -4,7 +4,7 @@ import { readStatus } from './proc-fs.ts';
 /** Which cores whole-number CPU shares are pinned to: always the cores with the fewest replicas on them, lowest first. */
 export class CpuPins {
   readonly #load: Map<number, number>;
-  readonly #held = new Map<string, readonly number[]>();
+  readonly #pinned = new Map<string, readonly number[]>();
 
   constructor(cores: readonly number[]) {
     this.#load = new Map(cores.map((core) => [core, 0]));
@@ -14,7 +14,7 @@ export class CpuPins {
     return [...this.#load.keys()].join(',');
   }
 
-  /** `0,2` for two cores, those of `cpuset` first; held until released. Undefined when `count` is no whole number or more than there are. */
+  /** `0,2` for two cores, those of `cpuset` first; reserved until released. Undefined when `count` is no whole number or more than there are. */
   take(holder: string, count: number, cpuset: readonly number[] = []): string | undefined {
     this.release(holder);
     if (!Number.isInteger(count) || count < 1 || count > this.#load.size) return undefined;
@@ -35,14 +35,15 @@ export class CpuPins {
   }
 
   release(holder: string): void {
-    for (const core of this.#held.get(holder) ?? []) this.#load.set(core, Math.max(0, (this.#load.get(core) ?? 0) - 1));
-    this.#held.delete(holder);
+    for (const core of this.#pinned.get(holder) ?? [])
+      this.#load.set(core, Math.max(0, (this.#load.get(core) ?? 0) - 1));
+    this.#pinned.delete(holder);
   }
 
   #hold(holder: string, cores: readonly number[]): void {
     const known = cores.filter((core) => this.#load.has(core));
     for (const core of known) this.#load.set(core, (this.#load.get(core) ?? 0) + 1);
-    if (known.length > 0) this.#held.set(holder, known);
+    if (known.length > 0) this.#pinned.set(holder, known);
   }
 }
 

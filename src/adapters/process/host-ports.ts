@@ -14,7 +14,7 @@ export class HostPorts {
   readonly #holders = new Map<string, ReplicaId>();
 
   /**
-   * Host ports of a replica: those asked for, and for 0 a free one, the former one if it still is. Held until released.
+   * Host ports of a replica: those asked for, and for 0 a free one, the former one if it still is. Reserved until released.
    * Throws port_in_use (retryable). Somebody else may take a port before the task binds it; then the task fails and is
    * restarted.
    */

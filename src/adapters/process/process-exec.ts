@@ -16,7 +16,7 @@ import { tryProgram } from './run-program.ts';
 import { sendSignal } from './send-signal.ts';
 import { resolveUser } from './users.ts';
 
-/** Output chunks held for a slow reader before the command is held up. */
+/** Output chunks buffered for a slow reader before the command is held up. */
 const OUTPUT_CHUNKS = 64;
 
 /**

@@ -37,7 +37,7 @@ export async function runScenarios(
   try {
     if (runtime !== undefined && runtime !== 'docker' && runtime !== 'process')
       throw new TaskOrgError('invalid_input', `--runtime is docker or process, not '${runtime}'`);
-    let held = true;
+    let passed = true;
     for (const scenario of names.map(loadScenario)) {
       const topology = { ...scenario.topology, runtime: runtime ?? scenario.topology.runtime };
       const stage = createStage({ dir, keep, log: (message) => io.err(`  ${message}`) });
@@ -45,9 +45,9 @@ export async function runScenarios(
       const options = { times, ...(seed === undefined ? {} : { seed }) };
       const result = await runScenario({ ...scenario, topology }, stage, options).finally(unhook);
       io.out(flags.format === 'json' ? JSON.stringify(result) : formatResult(result));
-      held &&= result.verdict.held;
+      passed &&= result.verdict.held;
     }
-    return held ? 0 : 1;
+    return passed ? 0 : 1;
   } catch (cause) {
     return fail(cause, io);
   }

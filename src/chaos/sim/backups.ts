@@ -13,7 +13,7 @@ import type { World } from './world.ts';
 
 // The data of simulated replicas: it lies on its machine, outlives it, grows while a replica runs, and is backed up now and then.
 
-interface Held extends DataStamp {
+interface SimulatedData extends DataStamp {
   readonly set: DataSetId;
   readonly slot: number;
   root: ChunkId | null;
@@ -31,7 +31,7 @@ export class SimBackups {
   readonly #rng: Rng;
   readonly #rule: HandOverRule;
   /** `MACHINE/SET` */
-  readonly #held = new Map<string, Held>();
+  readonly #localData = new Map<string, SimulatedData>();
 
   protected readonly canReuse: typeof canReuseLocalData = canReuseLocalData;
 
@@ -47,7 +47,7 @@ export class SimBackups {
     const { taskId, slot, generation, base } = replica;
     const set = dataSetOf(replica.spec.name, slot);
     const key = `${machine.id}/${set}`;
-    const old = this.#held.get(key);
+    const old = this.#localData.get(key);
     const epochId = epochIdOf(machine.peer?.state().cluster, generation.epoch);
     const stays = old !== undefined && this.canReuse(replica, epochId, old);
     const isSame = stays && isSameReplica(replica, epochId, old);
@@ -56,7 +56,7 @@ export class SimBackups {
     // The same replica once more goes on with what it wrote, whatever was committed beside it.
     if (!isSame) this.#world.invariants.data.begins(machine.id, replica, root, stays);
     const parent = isSame ? old.parent : (base?.root ?? null);
-    const held: Held = {
+    const local: SimulatedData = {
       taskId,
       slot,
       set,
@@ -67,43 +67,43 @@ export class SimBackups {
       settled: true,
       sequence: isSame ? old.sequence : 0,
     };
-    this.#held.set(key, held);
+    this.#localData.set(key, local);
     this.#rule.started(machine.id, replica);
-    this.#later(machine, replica, held);
+    this.#later(machine, replica, local);
   }
 
   ends(machine: Machine, replica: DesiredReplica): void {
-    const held = this.#heldBy(machine, replica);
-    if (held === undefined || !sameGeneration(held.generation, replica.generation)) return;
+    const local = this.#dataOn(machine, replica);
+    if (local === undefined || !sameGeneration(local.generation, replica.generation)) return;
     this.#rule.ended(machine.id, replica);
-    if (machine.up && this.#world.faultsOn && this.#rng.next() < LAST_WORDS) this.#take(machine, held);
+    if (machine.up && this.#world.faultsOn && this.#rng.next() < LAST_WORDS) this.#take(machine, local);
   }
 
   /** The state of the replica's data on its machine. */
   rootOf(machine: Machine, replica: DesiredReplica): ChunkId | null {
-    return this.#heldBy(machine, replica)?.root ?? null;
+    return this.#dataOn(machine, replica)?.root ?? null;
   }
 
   /** The replica writes something that no backup has yet. */
   writes(machine: Machine, replica: DesiredReplica): void {
-    const held = this.#heldBy(machine, replica);
-    if (held !== undefined) this.#snapshot(machine, held);
+    const local = this.#dataOn(machine, replica);
+    if (local !== undefined) this.#snapshot(machine, local);
   }
 
   /** The last backup of a run that exited with 0. */
   completes(machine: Machine, replica: DesiredReplica, then: (result: 'recorded' | 'failed') => void): void {
-    const held = this.#heldBy(machine, replica);
-    const backup = held && this.#lastOf(machine, held);
-    if (held === undefined || backup === undefined) return then('recorded');
-    const { taskId, slot, set } = held;
+    const local = this.#dataOn(machine, replica);
+    const backup = local && this.#lastOf(machine, local);
+    if (local === undefined || backup === undefined) return then('recorded');
+    const { taskId, slot, set } = local;
     this.#world.propose(machine, { type: 'backup.commit', taskId, slot, set, backup }, (result) => {
       const newest = newestBackup(machine.peer?.state().dataSets.get(set));
       then(result.ok && newest?.root === backup.root ? 'recorded' : 'failed');
     });
   }
 
-  #heldBy(machine: Machine, { spec, slot }: DesiredReplica): Held | undefined {
-    return this.#held.get(`${machine.id}/${dataSetOf(spec.name, slot)}`);
+  #dataOn(machine: Machine, { spec, slot }: DesiredReplica): SimulatedData | undefined {
+    return this.#localData.get(`${machine.id}/${dataSetOf(spec.name, slot)}`);
   }
 
   /** After a replica has ended. `then`: at once, unless its slot is moved. */
@@ -114,44 +114,44 @@ export class SimBackups {
     if (this.#world.faultsOn && this.#rng.next() < FAILED_HAND_OVERS) return then();
     const { set, task, slot } = owed;
     const { generation } = slot;
-    const held = this.#held.get(`${machine.id}/${set}`);
+    const local = this.#localData.get(`${machine.id}/${set}`);
     const last =
-      held !== undefined && isDataToHandOver(peer.state(), task, slot, held)
-        ? this.#snapshot(machine, held)
+      local !== undefined && isDataToHandOver(peer.state(), task, slot, local)
+        ? this.#snapshot(machine, local)
         : undefined;
     const backup = last && { backup: { ...last, generation } };
     const release = { type: 'slot.release', taskId: task.id, slot: slot.slot, generation, reason: 'moved', ...backup };
     this.#world.propose(machine, release, then);
   }
 
-  #later(machine: Machine, replica: DesiredReplica, held: Held): void {
+  #later(machine: Machine, replica: DesiredReplica, local: SimulatedData): void {
     const everyMs = replica.spec.backup?.everyMs ?? 0;
     machine.after(everyMs * (0.5 + this.#rng.next()), () => {
       const runs =
-        machine.replicas.has(formatReplicaId(replica)) && this.#held.get(`${machine.id}/${held.set}`) === held;
+        machine.replicas.has(formatReplicaId(replica)) && this.#localData.get(`${machine.id}/${local.set}`) === local;
       if (!runs) return;
       // While the cluster settles nothing new is said, so that it can be seen whole.
-      if (machine.up && this.#world.faultsOn) this.#take(machine, held);
-      this.#later(machine, replica, held);
+      if (machine.up && this.#world.faultsOn) this.#take(machine, local);
+      this.#later(machine, replica, local);
     });
   }
 
-  #take(machine: Machine, held: Held): void {
-    this.#snapshot(machine, held);
-    this.#commit(machine, held);
+  #take(machine: Machine, local: SimulatedData): void {
+    this.#snapshot(machine, local);
+    this.#commit(machine, local);
   }
 
-  #snapshot(machine: Machine, held: Held): TakenBackup | undefined {
+  #snapshot(machine: Machine, local: SimulatedData): TakenBackup | undefined {
     // As the agent does: the last one may have been recorded though nobody heard the answer.
-    if (held.root !== null && backupOf(machine.peer?.state().dataSets.get(held.set), held.root) !== undefined)
-      held.parent = held.root;
-    held.root = this.#world.invariants.data.snapshot(held.root);
-    held.sequence += 1;
-    this.#rule.snapshotTaken(machine.id, held, held.root);
-    return this.#lastOf(machine, held);
+    if (local.root !== null && backupOf(machine.peer?.state().dataSets.get(local.set), local.root) !== undefined)
+      local.parent = local.root;
+    local.root = this.#world.invariants.data.snapshot(local.root);
+    local.sequence += 1;
+    this.#rule.snapshotTaken(machine.id, local, local.root);
+    return this.#lastOf(machine, local);
   }
 
-  #lastOf(machine: Machine, { generation, epochId, sequence, parent, root }: Held): TakenBackup | undefined {
+  #lastOf(machine: Machine, { generation, epochId, sequence, parent, root }: SimulatedData): TakenBackup | undefined {
     if (root === null || sequence === 0) return undefined;
     return {
       root,
@@ -168,12 +168,12 @@ export class SimBackups {
     };
   }
 
-  #commit(machine: Machine, held: Held): void {
-    const { taskId, slot, set, root } = held;
-    const backup = this.#lastOf(machine, held);
+  #commit(machine: Machine, local: SimulatedData): void {
+    const { taskId, slot, set, root } = local;
+    const backup = this.#lastOf(machine, local);
     if (backup === undefined) return;
     this.#world.propose(machine, { type: 'backup.commit', taskId, slot, set, backup }, (result) => {
-      if (result.ok && result.result.ok) held.parent = root;
+      if (result.ok && result.result.ok) local.parent = root;
     });
   }
 }

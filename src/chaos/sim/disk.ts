@@ -113,9 +113,9 @@ export class Disk {
             'the store is used as it may be',
             `truncate from ${op.from}, but ${this.applied} is applied`,
           );
-        this.entries.length = this.#held(op.from - 1);
+        this.entries.length = this.#countUpTo(op.from - 1);
       } else if (op.upTo >= this.snapshot.index) {
-        this.entries.splice(0, this.#held(op.upTo));
+        this.entries.splice(0, this.#countUpTo(op.upTo));
         this.snapshot = { index: op.upTo, term: op.term, membership: op.membership };
       }
     }
@@ -130,7 +130,7 @@ export class Disk {
   }
 
   /** Entries up to `index`. They stand one after another. */
-  #held(index: number): number {
+  #countUpTo(index: number): number {
     return Math.min(this.entries.length, Math.max(0, index - (this.entries[0]?.index ?? 0) + 1));
   }
 

@@ -13,7 +13,7 @@ import type { World } from './world.ts';
 // after its hand-over. (That the next replica starts from the newest backup is a rule of data-history.ts.)
 
 const RULE = 'a planned move loses no write';
-/** A machine that the master has held alive for this long was not lost when the master decided. */
+/** A machine that the master has considered alive for this long was not lost when the master decided. */
 const HEALTHY_MS = 10_000;
 
 export class HandOverRule {
@@ -44,10 +44,10 @@ export class HandOverRule {
     if (task?.spec.backup === undefined || state.cluster?.parents !== undefined) return;
     if (command.type === 'slot.release') this.#released(command, dataSetOf(task.spec.name, command.slot), state);
     if (command.type === 'slot.assign') this.#assigned(command, dataSetOf(task.spec.name, command.slot), state);
-    for (const { slot, state: held } of task.slots) {
+    for (const { slot, state: slotState } of task.slots) {
       const name = slotText({ taskId: task.id, slot });
-      if (held.kind === 'closed' && held.move !== undefined && !held.released)
-        this.#owed.set(name, { node: held.node, isEvacuated: held.evacuate === true });
+      if (slotState.kind === 'closed' && slotState.move !== undefined && !slotState.released)
+        this.#owed.set(name, { node: slotState.node, isEvacuated: slotState.evacuate === true });
       else this.#owed.delete(name);
     }
   }

@@ -99,10 +99,10 @@ export class LogRules {
     for (let i = this.#committed.length; i > Math.max(0, this.#committed.length - LEADER_DEPTH); i--) {
       const entry = this.#committed[i - 1] as LogEntry;
       if (entry.term > term) continue;
-      const held = has(entry.index);
-      if (held !== undefined && held !== entry.term)
+      const storedTerm = has(entry.index);
+      if (storedTerm !== undefined && storedTerm !== entry.term)
         throw new InvariantViolation('leader completeness', `${node} leads term ${term} with another entry at ${i}`);
-      if (held === undefined && i === this.#committed.length)
+      if (storedTerm === undefined && i === this.#committed.length)
         throw new InvariantViolation('leader completeness', `${node} leads term ${term} without entry ${i}`);
     }
   }
@@ -264,7 +264,7 @@ export class LogRules {
     this.#given.set(key, to);
   }
 
-  /** A vote, and word of entries held, leave the machine only when they are durable there (Raft figure 2). */
+  /** A vote, and word of stored entries, leave the machine only when they are durable there (Raft figure 2). */
   sent(node: NodeId, to: NodeId, message: RaftMessage, durable: Durable): void {
     const { term, votedFor } = durable.hardState;
     if (message.type === 'vote-reply' && message.granted && !message.preVote) {

@@ -71,8 +71,8 @@ export class Watch {
       const { disk, epoch } = this.#world.machine(voter);
       if (epoch !== machine.epoch) return (machine.log.said(voter)?.index ?? 0) >= entry.index;
       if (disk.snapshot.index >= entry.index) return true;
-      const held = disk.entries[entry.index - disk.snapshot.index - 1];
-      return held !== undefined && held.index === entry.index && held.term === entry.term;
+      const stored = disk.entries[entry.index - disk.snapshot.index - 1];
+      return stored !== undefined && stored.index === entry.index && stored.term === entry.term;
     };
     if (!quorum(peer.membershipAt(entry.index), holds) && !quorum(peer.consensus().membership, holds))
       throw new InvariantViolation(

@@ -17,10 +17,15 @@ import { type DataStamp, canReuseLocalData } from './start.ts';
 // have failed.
 
 /** The machine that must still hand the slot over. */
-export function owesHandOver(task: TaskRecord, { state: held }: SlotRecord): NodeId | undefined {
-  if (task.spec.backup === undefined || held.kind !== 'closed' || held.move === undefined || held.released)
+export function owesHandOver(task: TaskRecord, { state: slotState }: SlotRecord): NodeId | undefined {
+  if (
+    task.spec.backup === undefined ||
+    slotState.kind !== 'closed' ||
+    slotState.move === undefined ||
+    slotState.released
+  )
     return undefined;
-  return held.node;
+  return slotState.node;
 }
 
 interface LocalView {

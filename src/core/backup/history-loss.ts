@@ -32,7 +32,7 @@ function isOnlyOn(state: ClusterState, holders: readonly NodeId[], isGone: (node
 export function lostWithMachine(state: ClusterState, node: NodeId): OnlyCopies[] {
   const isGone = (id: NodeId): boolean => id === node;
   const ids = new Set([
-    ...(state.heldData.get(node) ?? []),
+    ...(state.dataSetsByHolder.get(node) ?? []),
     ...(replicatedVolumes.all(state).keys() as Iterable<DataSetId>),
   ]);
   const lost = (set: string, record: DataSetRecord | undefined, volume: VolumeRecord | undefined): OnlyCopies[] => {

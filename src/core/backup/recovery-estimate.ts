@@ -18,12 +18,12 @@ import type { ClusterState } from '../state/types.ts';
 export const DEFAULT_COPIES = 2;
 
 export function runsOn(state: Pick<ClusterState, 'tasks'>, { id, taskId }: DataSetRecord): NodeId | null {
-  const held = state.tasks.get(taskId)?.slots[partsOfDataSet(id).slot]?.state;
-  return held?.kind === 'assigned' ? held.node : null;
+  const slotState = state.tasks.get(taskId)?.slots[partsOfDataSet(id).slot]?.state;
+  return slotState?.kind === 'assigned' ? slotState.node : null;
 }
 
 /** Counts a backup's live holders, except the replica's own machine: the copies insure against its loss. */
-export const copiesHeld = (
+export const copiesStored = (
   backup: Pick<BackupRecord, 'holders'>,
   isAlive: (id: NodeId) => boolean,
   runsOn: NodeId | null,

@@ -47,8 +47,8 @@ export const repairerAmong = (alive: readonly NodeId[], preferred: NodeId | null
   alive.find((id) => id === preferred) ?? alive.toSorted()[0];
 
 /** Those in the trash come first. */
-export function backupsHeldBy(state: ClusterState, node: NodeId): BackupRecord[] {
-  const sets = [...(state.heldData.get(node) ?? [])].flatMap((id) => state.dataSets.get(id) ?? []);
+export function backupsStoredOn(state: ClusterState, node: NodeId): BackupRecord[] {
+  const sets = [...(state.dataSetsByHolder.get(node) ?? [])].flatMap((id) => state.dataSets.get(id) ?? []);
   return [...trashedBackups(state), ...sets.flatMap(backupsIn)].filter(({ holders }) => holders.includes(node));
 }
 

@@ -137,7 +137,7 @@ const CHOICES: Record<SpaceChoice, string> = {
 /** Returns a line for each machine and, if the data does not fit, the reason and the choices. `wording` replaces a choice's text. */
 export function describeSpaceNeeds(needs: SpaceNeeds, wording: Partial<Record<SpaceChoice, string>> = {}): string[] {
   const lines = needs.machines.map(({ machine, holds, neededBytes, freeBytes }) => {
-    const what = holds.map((held) => HOLDS[held]).join(' and ');
+    const what = holds.map((kind) => HOLDS[kind]).join(' and ');
     const need = holds.length === 0 ? 'holds nothing' : `needs ${formatBytes(neededBytes)} for ${what}`;
     return `${machine} ${need}, and has ${formatBytes(freeBytes)} free.`;
   });

@@ -13,14 +13,14 @@ const AFTER_FAILURE_MS = 3_600_000;
  * responsible for each set, preferably not the machine that runs the replica.
  */
 export function nextTrial(
-  state: Pick<ClusterState, 'dataSets' | 'heldData' | 'tasks'>,
+  state: Pick<ClusterState, 'dataSets' | 'dataSetsByHolder' | 'tasks'>,
   self: NodeId,
   isAlive: (id: NodeId) => boolean,
   now: WallMs,
   largestBytes: number,
 ): DataSetRecord | undefined {
   let found: DataSetRecord | undefined;
-  for (const id of state.heldData.get(self) ?? []) {
+  for (const id of state.dataSetsByHolder.get(self) ?? []) {
     const set = state.dataSets.get(id);
     const newest = newestBackup(set);
     if (set === undefined || newest === undefined || newest.sizeBytes > largestBytes || !isDue(set, now)) continue;

@@ -8,7 +8,7 @@ import { replicatedVolumes } from '../state/replicated-volumes.ts';
 import { copiesExpected } from '../state/tie-breaker.ts';
 import type { ClusterState } from '../state/types.ts';
 import { isLargeData, LEASES_VERSION, LONGEST_WAIT_MS, replacementWaitMs } from './holders.ts';
-import { copiesHeld, DEFAULT_COPIES, runsOn } from './recovery-estimate.ts';
+import { copiesStored, DEFAULT_COPIES, runsOn } from './recovery-estimate.ts';
 
 // Decides how many whole backups a large replicated volume has. Its own machine has a live copy, so it holds a backup only where
 // the history would otherwise be on fewer than two machines. The machines with the live copies can swap their roles without
@@ -122,7 +122,7 @@ export function copiesOf(
   const wanted = isOnOneMachine ? 1 : copiesExpected(state, policy?.copies ?? DEFAULT_COPIES);
   if (backup === undefined) return { copies: 0, copiesWanted: wanted };
   const exempt = set === undefined ? null : exemptMachine(state, set, isAlive);
-  const copies = copiesHeld(backup, isAlive, isOnOneMachine ? null : exempt);
+  const copies = copiesStored(backup, isAlive, isOnOneMachine ? null : exempt);
   if (copies >= wanted || !isLargeData(backup.sizeBytes)) return { copies, copiesWanted: wanted };
   const others = [...state.peers.keys()].filter((id) => id !== exempt);
   const ownBytes = (exempt && facts.get(exempt)?.resources.diskBytes) ?? 0;

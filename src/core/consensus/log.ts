@@ -47,7 +47,7 @@ export class RaftLog {
     return index <= this.base ? undefined : this.#items[this.#head + index - this.base - 1];
   }
 
-  /** Term of an entry held, or of the snapshot's last; undefined outside. */
+  /** Term of a stored entry, or of the snapshot's last; undefined outside. */
   termAt(index: number): number | undefined {
     return index === this.base ? this.baseTerm : this.at(index)?.term;
   }
@@ -61,7 +61,7 @@ export class RaftLog {
     this.#items.length = Math.max(this.#head, this.#head + from - this.base - 1);
   }
 
-  /** Entries [from, to), as far as held. Empty when `from` is compacted away. */
+  /** Entries [from, to), as far as they are stored. Empty when `from` is compacted away. */
   slice(from: number, to: number): LogEntry[] {
     if (from <= this.base || to <= from) return [];
     const start = this.#head + from - this.base - 1;
@@ -89,7 +89,7 @@ export class RaftLog {
     return Math.max(index, this.base);
   }
 
-  /** Forgets entries <= upTo, which must be held. */
+  /** Forgets entries <= upTo, which must be in the log. */
   compact(upTo: number): void {
     const term = this.termAt(upTo);
     if (term === undefined || upTo <= this.base) return;

@@ -45,7 +45,7 @@ export function truncateFrom(core: Core, from: number): boolean {
   return true;
 }
 
-/** The membership in force at an index held (or at the snapshot's). */
+/** The membership in force at an index in the log (or at the snapshot's). */
 export function membershipAt(core: Core, index: number): Membership {
   const item = core.history.findLast((one) => one.index <= index) ?? core.history[0];
   return (item as { membership: Membership }).membership;

@@ -6,7 +6,7 @@ import type { Membership } from './types.ts';
 
 /**
  * probe: the common prefix is not known; one append at a time. replicate: it is; appends are pipelined and `next` runs
- * ahead. snapshot: the peer is behind the first entry held; it fetches a snapshot, and gets empty appends meanwhile.
+ * ahead. snapshot: the peer is behind the first stored entry; it fetches a snapshot, and gets empty appends meanwhile.
  */
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 

@@ -187,23 +187,29 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     short?: LeaseConfig,
   ): HolderEffect[] => {
     const text = leaseText(key);
-    const held = entries.get(text);
-    if (held === undefined || !held.wanted || held.firstSeq < 0 || acked < held.firstSeq || acked <= held.answeredSeq)
+    const entry = entries.get(text);
+    if (
+      entry === undefined ||
+      !entry.wanted ||
+      entry.firstSeq < 0 ||
+      acked < entry.firstSeq ||
+      acked <= entry.answeredSeq
+    )
       return [];
-    held.answeredSeq = acked;
+    entry.answeredSeq = acked;
     settledAt ??= now + SETTLE_MS;
     const leaseMs = holderLeaseMs(short ?? ordinary);
     if (now - (awaitedSince ?? now) > LATE_SHARE * fenceAt(leaseMs, short)) lateAt = now;
     const extended = renewal.extension?.keys.has(text) ? renewal.extension.deadline : 0;
     const deadline = monoMs(Math.max(extended, renewal.at + leaseMs));
-    const isLater = held.deadline === undefined || deadline > held.deadline;
+    const isLater = entry.deadline === undefined || deadline > entry.deadline;
     const mayShorten = !keepsAdopted && adoptedUntil.has(text) && now >= settledAt && renewal.extension === extension;
     if (now >= fenceAt(deadline, short) || !(isLater || mayShorten)) return [];
     adoptedUntil.delete(text);
-    const first = held.deadline === undefined;
-    held.deadline = deadline;
-    held.short = short;
-    return [{ type: 'lease', key: held.key, deadline, ...allowanceOf(short), reason: first ? 'granted' : 'renewed' }];
+    const first = entry.deadline === undefined;
+    entry.deadline = deadline;
+    entry.short = short;
+    return [{ type: 'lease', key: entry.key, deadline, ...allowanceOf(short), reason: first ? 'granted' : 'renewed' }];
   };
 
   /**
@@ -213,9 +219,9 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   const applyRefusal = (key: LeaseKey, acked: number): void => {
     const text = leaseText(key);
     if (acked >= (releases.get(text)?.firstSeq ?? 0)) releases.delete(text);
-    const held = entries.get(text);
-    if (held !== undefined && held.firstSeq >= 0 && acked >= held.firstSeq)
-      held.answeredSeq = Math.max(held.answeredSeq, acked);
+    const entry = entries.get(text);
+    if (entry !== undefined && entry.firstSeq >= 0 && acked >= entry.firstSeq)
+      entry.answeredSeq = Math.max(entry.answeredSeq, acked);
   };
 
   return {

@@ -29,12 +29,13 @@ export function evacuationLimit(
   task: TaskRecord,
   slot: SlotRecord,
 ): EvacuationLimit | undefined {
-  const held = slot.state;
-  if (held.kind !== 'closed' || !held.evacuate) return undefined;
-  const after = (ms: number): number => held.at + task.spec.stopGraceMs + ms - wall;
+  const slotState = slot.state;
+  if (slotState.kind !== 'closed' || !slotState.evacuate) return undefined;
+  const after = (ms: number): number => slotState.at + task.spec.stopGraceMs + ms - wall;
   const data = dataLocation(state, task, slot);
-  const hasOtherCopy = data.kind === 'replicated' && !data.isShared && data.inSync.some((node) => node !== held.node);
-  if (hasOtherCopy && (held.move?.diskError || isAffected(facts.get(held.node), 'storage')))
+  const hasOtherCopy =
+    data.kind === 'replicated' && !data.isShared && data.inSync.some((node) => node !== slotState.node);
+  if (hasOtherCopy && (slotState.move?.diskError || isAffected(facts.get(slotState.node), 'storage')))
     return { leftMs: after(REPLICATED_MS), outcome: 'fail-over' };
   const cause = closeCause(state, slot);
   return cause?.kind === 'fault' && cause.fault === 'disk-full'

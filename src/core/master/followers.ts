@@ -44,13 +44,13 @@ export function preferredMachine(
   const followers = master.followers.get(task.id);
   if ((leader ?? followers) === undefined || staysWithMachine(state, task)) return undefined;
   const isUp = (node: NodeId): boolean => master.condition(ctx, node, now).kind === 'ok';
-  const held = slot.state;
-  const move = 'move' in held ? held.move : undefined;
-  const from = 'node' in held && (held.kind === 'assigned' || move) ? held.node : undefined;
+  const slotState = slot.state;
+  const move = 'move' in slotState ? slotState.move : undefined;
+  const from = 'node' in slotState && (slotState.kind === 'assigned' || move) ? slotState.node : undefined;
   if (leader !== undefined) {
     const to = machineOf(leader.slots[0]);
     // A follower that can stay where it is moves only to its leader, if need be after a copy was made there.
-    return to && { to, from: from ?? to, must: held.kind === 'assigned' && isUp(held.node) };
+    return to && { to, from: from ?? to, must: slotState.kind === 'assigned' && isUp(slotState.node) };
   }
   if (move?.to) return undefined;
   const to = [

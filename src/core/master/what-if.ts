@@ -122,12 +122,14 @@ export function lostSlots(view: WhatIfView, node: NodeId) {
   const hasMajority =
     view.hasMajorityWithout?.(node) ?? (groups.length > 0 ? side !== undefined : left > voters.length / 2);
   const lost = runningOn(state, node);
-  const held = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
-  const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(state, v, hasMajority) === undefined);
+  const affected = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
+  const movable = affected.filter(
+    (v) => v.task.spec.group === undefined && whyNot(state, v, hasMajority) === undefined,
+  );
   const known = { hasMajority, onlyThere: onlyThere(state, node, isLeft) };
   const describe = (plan: FailoverPlan): WhatIf => ({
     ...known,
-    ...describePlan(view, node, held, hasMajority, plan),
+    ...describePlan(view, node, affected, hasMajority, plan),
   });
   return { movable, hasMajority, isLeft, describe };
 }
@@ -135,7 +137,7 @@ export function lostSlots(view: WhatIfView, node: NodeId) {
 function describePlan(
   { state, facts, standbyMs }: WhatIfView,
   node: NodeId,
-  held: readonly (TaskSlot & { readonly data: ReturnType<typeof dataLeft> })[],
+  affected: readonly (TaskSlot & { readonly data: ReturnType<typeof dataLeft> })[],
   hasMajority: boolean,
   { placed, yielded }: FailoverPlan,
 ): Pick<WhatIf, 'losses' | 'yields'> {
@@ -151,7 +153,7 @@ function describePlan(
     return one.ok && task ? { task, slot: one.request.slot, node: one.node } : [];
   });
   const startMs = startTimes(state, facts, starts);
-  const losses = held.map((v): Loss => {
+  const losses = affected.map((v): Loss => {
     const { task, slot } = v;
     const of = { task, slot: slot.slot };
     const placement = placed.get(`${task.id}.${slot.slot}`);
@@ -280,7 +282,7 @@ function whyNot(
 function onlyThere(state: ClusterState, node: NodeId, isLeft: (id: NodeId) => boolean): DataSetId[] {
   const running = new Set(runningOn(state, node).map((v) => dataSetOf(v.task.spec.name, v.slot.slot)));
   const replicated = [...replicatedVolumes.all(state).keys()] as DataSetId[];
-  return [...new Set([...(state.heldData.get(node) ?? []), ...replicated])].filter((id) => {
+  return [...new Set([...(state.dataSetsByHolder.get(node) ?? []), ...replicated])].filter((id) => {
     if (running.has(id)) return false;
     const data = dataSetLocation(state, id);
     if (data.kind === 'replicated') {

@@ -263,7 +263,7 @@ export function setClaim(ctx: Context, member: Member, accuser: NodeId, kind: Cl
 
 export function refreshAccusers(ctx: Context, member: Member): void {
   const ids: NodeId[] = [];
-  for (const [accuser, held] of member.claims) if (ctx.now - held.at <= claimTtlMs(ctx)) ids.push(accuser);
+  for (const [accuser, claim] of member.claims) if (ctx.now - claim.at <= claimTtlMs(ctx)) ids.push(accuser);
   member.view.accusers = ids;
 }
 
@@ -274,9 +274,9 @@ export function showClaims(ctx: Context, member: Member, evidence: () => readonl
   if (own === undefined && (healthy(ctx, member) || (member.view.delayMs > 0 && inTime(ctx, member)))) return;
   let agentDown = own === 'agent-down';
   let suspect = own === 'suspect';
-  for (const [accuser, held] of member.claims) {
-    if (accuser === ctx.self || ctx.now - held.at > claimTtlMs(ctx)) continue;
-    if (held.kind === 'agent-down') agentDown = true;
+  for (const [accuser, claim] of member.claims) {
+    if (accuser === ctx.self || ctx.now - claim.at > claimTtlMs(ctx)) continue;
+    if (claim.kind === 'agent-down') agentDown = true;
     else suspect = true;
   }
   if (agentDown) setStatus(ctx, member, 'agent-down', evidence());

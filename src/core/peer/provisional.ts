@@ -28,25 +28,25 @@ export interface Provisional {
 }
 
 /** The task, if the records still allow this provisional replica to run. */
-function openTask(state: ClusterState, held: LeaseKey): TaskRecord | undefined {
-  const task = state.tasks.get(held.taskId);
-  const slot = slotRecord(state, held);
+function openTask(state: ClusterState, lease: LeaseKey): TaskRecord | undefined {
+  const task = state.tasks.get(lease.taskId);
+  const slot = slotRecord(state, lease);
   if (task === undefined || slot === undefined || isExclusive(task.spec) || task.desired !== 'running')
     return undefined;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
-  return ended || hasLost(slot, held.generation) ? undefined : taskAt(task, held.slot);
+  return ended || hasLost(slot, lease.generation) ? undefined : taskAt(task, lease.slot);
 }
 
 /**
  * Whether the replica derives from a generation that the records lack. If they are current, it came from another forced
  * recovery with the same epoch number, since abandoned. Otherwise they may just be behind the caretaker's.
  */
-function isForeign(state: ClusterState, held: LeaseKey): boolean {
-  const committed = slotRecord(state, held)?.generation;
+function isForeign(state: ClusterState, lease: LeaseKey): boolean {
+  const committed = slotRecord(state, lease)?.generation;
   return (
     committed !== undefined &&
-    !sameBase(committed, held.generation) &&
-    compareGeneration(held.generation, committed) > 0
+    !sameBase(committed, lease.generation) &&
+    compareGeneration(lease.generation, committed) > 0
   );
 }
 
@@ -94,8 +94,8 @@ export function createProvisional(self: NodeId): Provisional {
         const text = slotText(key);
         if (key.generation.provisional === undefined || isDropped(text, key.generation)) continue;
         dropped.set(text, key.generation);
-        const held = bySlot.get(text);
-        if (held !== undefined && sameGeneration(held.generation, key.generation)) bySlot.delete(text);
+        const lease = bySlot.get(text);
+        if (lease !== undefined && sameGeneration(lease.generation, key.generation)) bySlot.delete(text);
         changed = true;
       }
       return changed;
@@ -106,20 +106,20 @@ export function createProvisional(self: NodeId): Provisional {
         if (replica.generation.provisional === undefined || replica.lost || isDropped(text, replica.generation))
           continue;
         if (adoptedBy(self, slotRecord(state, replica), replica.generation)) continue;
-        const held = bySlot.get(text);
-        if (held === undefined || compareGeneration(replica.generation, held.generation) > 0)
+        const lease = bySlot.get(text);
+        if (lease === undefined || compareGeneration(replica.generation, lease.generation) > 0)
           bySlot.set(text, { taskId: replica.taskId, slot: replica.slot, generation: replica.generation });
       }
       const replicas: DesiredReplica[] = [];
-      for (const [text, held] of bySlot) {
-        const task = current && isForeign(state, held) ? undefined : openTask(state, held);
+      for (const [text, lease] of bySlot) {
+        const task = current && isForeign(state, lease) ? undefined : openTask(state, lease);
         if (task === undefined) bySlot.delete(text);
         else {
-          const base = nextBase(state, task, held.slot);
+          const base = nextBase(state, task, lease.slot);
           replicas.push({
-            taskId: held.taskId,
-            slot: held.slot,
-            generation: held.generation,
+            taskId: lease.taskId,
+            slot: lease.slot,
+            generation: lease.generation,
             specVersion: task.specVersion,
             spec: task.spec,
             exclusive: false,

@@ -16,9 +16,9 @@ const isLeaving = (replica: Replica): boolean =>
 /** Why a replica waits for evicted ones, or ''. Other new replicas wait too: they may share the freed resources. */
 export function waitsForRoom(ctx: ReconcileState, replica: Replica): string {
   if (ctx.evicting.length === 0 || replica.desired === undefined || replica.startedAt !== null) return '';
-  const isHeld =
+  const mustWait =
     replica.desired.evicts ||
     (takesRoom(replica.desired.spec) && ctx.evicting.some((one) => one.phase === 'waiting' && one.startedAt === null));
-  const leaving = isHeld ? [...ctx.replicas.values()].find(isLeaving) : undefined;
+  const leaving = mustWait ? [...ctx.replicas.values()].find(isLeaving) : undefined;
   return leaving ? `waits until ${leaving.spec?.name ?? 'an evicted replica'} has stopped and made room` : '';
 }

@@ -46,7 +46,7 @@ export class StartQueue {
   #places: number | undefined;
   #isMeasuring = false;
   #isBusy = false;
-  /** How many places were held at the latest measurement. */
+  /** How many places were in use at the latest measurement. */
   #holders = 0;
   #queued: ReadonlySet<Replica> = new Set();
   /** When replicas last waited for their turn on a busy machine. */

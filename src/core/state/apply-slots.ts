@@ -101,10 +101,12 @@ export function slotAssign(change: Change, command: CommandOf<'slot.assign'>): A
 
 /** Describes the slot's previous replica, for the restore report of the next one. */
 function previousOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): { readonly previous?: PreviousReplica } {
-  const { state: held, generation } = slot;
-  if (task.spec.backup === undefined || held.kind !== 'closed' || !clusterSupports(state, RESTORE_REPORT_VERSION))
+  const { state: slotState, generation } = slot;
+  if (task.spec.backup === undefined || slotState.kind !== 'closed' || !clusterSupports(state, RESTORE_REPORT_VERSION))
     return {};
-  return { previous: { node: held.node, generation, ...(held.released && { released: held.released }) } };
+  return {
+    previous: { node: slotState.node, generation, ...(slotState.released && { released: slotState.released }) },
+  };
 }
 
 /** Why `adopts` is refused. A caretaker's provisional replica must be based on the slot's last committed generation. */
@@ -180,7 +182,7 @@ export function slotRelease(change: Change, command: CommandOf<'slot.release'>):
   const found = find(change, command);
   if (!found.ok) return found;
   const { task, slot, label } = found;
-  if (!isHeld(slot, command.generation)) return notOpen(slot, command.generation);
+  if (!isOccupied(slot, command.generation)) return notOpen(slot, command.generation);
   const kept = command.backup === undefined ? OK : backupWithRelease(change, found, command.backup);
   if (!kept.ok) return kept;
   const node = holderOf(slot);
@@ -200,7 +202,7 @@ export function slotEnd(change: Change, command: CommandOf<'slot.end'>): ApplyRe
   if (!found.ok) return found;
   const { task, slot, label } = found;
   const node = holderOf(slot);
-  if (node === null || !isHeld(slot, command.generation)) return notOpen(slot, command.generation);
+  if (node === null || !isOccupied(slot, command.generation)) return notOpen(slot, command.generation);
   const { outcome, exitCode, error } = command;
   const after = withState(slot, { kind: outcome, node, exitCode, error, at: change.at });
   const reason = error === '' ? `exit code ${exitCode ?? 'unknown'}` : error;
@@ -209,7 +211,7 @@ export function slotEnd(change: Change, command: CommandOf<'slot.end'>): ApplyRe
   return OK;
 }
 
-const isHeld = (slot: SlotRecord, generation: Generation): boolean =>
+const isOccupied = (slot: SlotRecord, generation: Generation): boolean =>
   (slot.state.kind === 'assigned' || (slot.state.kind === 'closed' && !slot.state.released)) &&
   sameGeneration(slot.generation, generation);
 

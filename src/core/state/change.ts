@@ -164,10 +164,10 @@ export function deleteDataSet(change: Change, set: DataSetRecord): void {
   if (!change.state.taskNames.has(partsOfDataSet(set.id).taskName)) discardVolume(change, set.id);
 }
 
-const isHeldBy = (set: DataSetRecord | undefined, node: NodeId): boolean =>
+const isStoredOn = (set: DataSetRecord | undefined, node: NodeId): boolean =>
   set !== undefined && [set.backups, set.branches].some((kept) => kept.some((b) => b.holders.includes(node)));
 
-/** Updates the `heldData` index. Skips backups that are in both records, which is usually all but one or two. */
+/** Updates the `dataSetsByHolder` index. Skips backups that are in both records, which is usually all but one or two. */
 export function reindexData(
   state: ClusterState,
   before: DataSetRecord | undefined,
@@ -182,18 +182,18 @@ export function reindexData(
     for (const backup of now) {
       if (old.includes(backup)) continue;
       for (const node of backup.holders) {
-        const held = state.heldData.get(node);
-        if (held === undefined) state.heldData.set(node, new Set([id]));
-        else held.add(id);
+        const sets = state.dataSetsByHolder.get(node);
+        if (sets === undefined) state.dataSetsByHolder.set(node, new Set([id]));
+        else sets.add(id);
       }
     }
     for (const backup of old) {
       if (now.includes(backup)) continue;
       for (const node of backup.holders) {
-        if (isHeldBy(after, node)) continue;
-        const held = state.heldData.get(node);
-        held?.delete(id);
-        if (held?.size === 0) state.heldData.delete(node);
+        if (isStoredOn(after, node)) continue;
+        const sets = state.dataSetsByHolder.get(node);
+        sets?.delete(id);
+        if (sets?.size === 0) state.dataSetsByHolder.delete(node);
       }
     }
   }

@@ -46,8 +46,8 @@ export function groupMachine(state: ClusterState, member: TaskSpec): { node?: No
   if (!canOwnGroup(owner.spec)) return { reason: `${its} needs one replica, onPartition: stop and no group` };
   const missing = member.volumes.find((v) => isShared(member, v) && !owner.spec.volumes.some((o) => o.name === v.name));
   if (missing !== undefined) return { reason: `${its} has no volume ${missing.name}` };
-  const held = owner.slots[0]?.state;
-  if (held?.kind === 'assigned') return { node: held.node, reason: `it follows ${its}` };
+  const slotState = owner.slots[0]?.state;
+  if (slotState?.kind === 'assigned') return { node: slotState.node, reason: `it follows ${its}` };
   return { reason: `${its} has no machine; see task-org why ${member.group}` };
 }
 

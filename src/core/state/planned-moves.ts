@@ -10,17 +10,18 @@ import type { Change, ClusterState, Operation, SlotRef } from './types.ts';
 export const movesIn = (state: ClusterState, slots: Iterable<SlotRef>): Operation[] =>
   [...slots].flatMap(({ taskId, slot }): Operation[] => {
     const task = state.tasks.get(taskId);
-    const held = task?.slots[slot]?.state;
-    if (task === undefined || (held?.kind !== 'assigned' && held?.kind !== 'closed') || !held.move) return [];
-    const [label, from] = [slotLabel(task, slot), peerName(state, held.node)];
-    const to = held.move.to === null ? 'another machine' : peerName(state, held.move.to);
+    const slotState = task?.slots[slot]?.state;
+    if (task === undefined || (slotState?.kind !== 'assigned' && slotState?.kind !== 'closed') || !slotState.move)
+      return [];
+    const [label, from] = [slotLabel(task, slot), peerName(state, slotState.node)];
+    const to = slotState.move.to === null ? 'another machine' : peerName(state, slotState.move.to);
     const move = { id: `move:${label}`, kind: 'move', what: `move of ${label}`, tasks: [taskId] } as const;
-    if (held.kind === 'closed') {
+    if (slotState.kind === 'closed') {
       const ifCancelled = `it has left ${from} already, so the move goes on`;
       return [{ ...move, phase: `from ${from} to ${to}`, hasBegun: true, ifCancelled }];
     }
     const cancel = (change: Change) =>
-      slotMove(change, { type: 'slot.move', by: change.by, at: change.at, taskId, slot, to: held.node });
+      slotMove(change, { type: 'slot.move', by: change.by, at: change.at, taskId, slot, to: slotState.node });
     return [{ ...move, phase: `until ${to} can take it`, hasBegun: false, ifCancelled: `it stays on ${from}`, cancel }];
   });
 

@@ -57,7 +57,7 @@ export function createState(catalog = KERNEL_CATALOG): ClusterState {
     openSlots: new Map(),
     pendingSlots: new Map(),
     closedSlots: new Map(),
-    heldData: new Map(),
+    dataSetsByHolder: new Map(),
     peerNames: new Map(),
     forgetting: new Heap(isForgottenBefore),
   };

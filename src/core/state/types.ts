@@ -51,7 +51,7 @@ export interface ClusterState {
   /** Closed slots of running tasks, which may be reassigned once their lease has expired. */
   readonly closedSlots: Map<SlotText, SlotRef>;
   /** Data sets of which each node holds a backup or a branch. No entry for a node without any. */
-  readonly heldData: Map<NodeId, Set<DataSetId>>;
+  readonly dataSetsByHolder: Map<NodeId, Set<DataSetId>>;
   readonly peerNames: Map<string, NodeId>;
   /** Refused and removed verdicts by the time they may be forgotten. */
   readonly forgetting: Heap<SubmissionVerdict>;

@@ -11,8 +11,8 @@ export const describeProgress = ({ catchingUp }: Resyncs): string =>
   catchingUp.map(({ node, percent }) => `${node} ${percent}%`).join(', ');
 
 /** `1 of 2`. There can be more than wanted: during a move, and once a task has stopped, when its own machine counts too. */
-export const describeCopies = (held: number, wanted: number, separator = ' of '): string =>
-  held > wanted ? `${held} (${wanted} wanted)` : `${held}${separator}${wanted}`;
+export const describeCopies = (stored: number, wanted: number, separator = ' of '): string =>
+  stored > wanted ? `${stored} (${wanted} wanted)` : `${stored}${separator}${wanted}`;
 
 /** A managed task keeps a finished slot for a drained machine, and lacks nothing because of it. */
 export const wantedSlots = <Slot extends { readonly state: string }>(task: {

@@ -159,7 +159,7 @@ export function viewVolume(
   views: FeatureViews,
   { id, set, task, slot }: SlotData,
 ): VolumeView {
-  const held = task?.slots[slot]?.state;
+  const slotState = task?.slots[slot]?.state;
   const newest = newestBackup(set);
   return {
     id,
@@ -167,7 +167,7 @@ export function viewVolume(
     slot,
     removed: task === undefined,
     volumes: (task === undefined ? [] : volumesOf(task)).map(({ name, path }) => ({ name, path })),
-    node: held?.kind === 'assigned' ? nodeName(peer, held.node) : null,
+    node: slotState?.kind === 'assigned' ? nodeName(peer, slotState.node) : null,
     files: newest?.files ?? 0,
     sizeBytes: newest?.sizeBytes ?? 0,
     backups: set?.backups.length ?? 0,

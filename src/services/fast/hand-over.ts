@@ -18,8 +18,8 @@ interface WithHandle {
 }
 
 /** Passes the descriptor, so that the connection no longer depends on the agent. Where that is impossible, the agent copies the bytes. */
-export async function handOver(socket: Duplex, take: TakeConnection, held?: string): Promise<void> {
-  const use = held === undefined ? {} : { held };
+export async function handOver(socket: Duplex, take: TakeConnection, routeName?: string): Promise<void> {
+  const use = routeName === undefined ? {} : { held: routeName };
   try {
     const handle = (socket as WithHandle)._handle;
     if (handle?.fd !== undefined && handle.fd >= 0) {
@@ -41,9 +41,9 @@ export async function handOver(socket: Duplex, take: TakeConnection, held?: stri
 /** Makes the result of `FastConnections.connect` usable for an owner. */
 export async function routeFor(connection: TcpAddress | Duplex, take: TakeConnection): Promise<Route> {
   if (!(connection instanceof Duplex)) return connection;
-  const held = randomUUID();
-  await handOver(connection, take, held);
-  return { held };
+  const routeName = randomUUID();
+  await handOver(connection, take, routeName);
+  return { held: routeName };
 }
 
 /** Another local process that connects first gains nothing: TLS runs from end to end. */

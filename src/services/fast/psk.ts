@@ -25,7 +25,7 @@ const MAX_HANDSHAKES = 256;
 /** Keeps the mapping of a NAT that forgets idle connections after 30 s, and ends a connection whose other machine has lost power. */
 const KEEPALIVE_MS = 10_000;
 /** A connection that was handed over for a route is closed unless it is used within this time. */
-const HELD_MS = 10_000;
+const CLAIM_TIMEOUT_MS = 10_000;
 const READ_BYTES = 64 * 1024;
 const F_DUPFD_CLOEXEC = process.platform === 'linux' ? 1030 : 67;
 /** The same on every architecture. */
@@ -38,7 +38,7 @@ export interface Credentials {
 }
 
 /** The connections that this thread was handed for routes. */
-const held = new Map<string, Socket>();
+const handedOver = new Map<string, Socket>();
 
 /** Throws unreachable. `onData` gets all that arrives, in bytes that are valid only during the call. */
 export async function dialPsk(
@@ -76,8 +76,8 @@ export async function dialPsk(
 }
 
 function claim(name: string): Socket {
-  const socket = held.get(name);
-  held.delete(name);
+  const socket = handedOver.get(name);
+  handedOver.delete(name);
   if (socket === undefined || socket.destroyed)
     throw new TaskOrgError('unreachable', 'the connection was lost before its use', { retryable: true });
   return socket;
@@ -114,8 +114,8 @@ export class PskServer {
     if ('port' in source) await once(socket, 'connect');
     if (name === undefined) this.accept(socket);
     else {
-      held.set(name, socket);
-      setTimeout(() => held.delete(name) && socket.destroy(), HELD_MS).unref();
+      handedOver.set(name, socket);
+      setTimeout(() => handedOver.delete(name) && socket.destroy(), CLAIM_TIMEOUT_MS).unref();
     }
     return true;
   }

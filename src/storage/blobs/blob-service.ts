@@ -57,7 +57,7 @@ export function createBlobService(deps: BlobDeps): BlobService {
       return await exchange.fetch(blob.root, holders, signal, options);
     } catch (error) {
       // A chunk that is damaged on every holder may also be part of another machine's backups.
-      const others = reachable(peer.state().heldData.keys()).filter((id) => !holders.includes(id));
+      const others = reachable(peer.state().dataSetsByHolder.keys()).filter((id) => !holders.includes(id));
       if (toTaskOrgError(error).code !== 'not_found' || others.length === 0) throw error;
       return await exchange.fetch(blob.root, others.slice(0, MAX_OTHERS), signal, options);
     }
@@ -75,7 +75,7 @@ export function createBlobService(deps: BlobDeps): BlobService {
     inUse: () => leases.all().length > 0,
     snapshots: async () => {
       await leases.save().catch(() => {}); // A full disk needs the collection most.
-      return { roots: leases.roots(), held: new Set() };
+      return { roots: leases.roots(), storedHere: new Set() };
     },
   };
   const replication = createReplication(deps, get, large);

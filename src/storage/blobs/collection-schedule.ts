@@ -91,8 +91,8 @@ export function createCollector(deps: BlobDeps, users: () => readonly BlobUser[]
 async function namesOf(users: readonly BlobUser[]): Promise<string> {
   const sum = createHash('sha256');
   for (const user of users) {
-    const { roots = [], held = [], indexes = [] } = (await user.snapshots?.()) ?? {};
-    sum.update(JSON.stringify([user.chunks?.(), [...roots], [...held], [...indexes]]));
+    const { roots = [], storedHere = [], indexes = [] } = (await user.snapshots?.()) ?? {};
+    sum.update(JSON.stringify([user.chunks?.(), [...roots], [...storedHere], [...indexes]]));
   }
   return sum.digest('hex');
 }

@@ -44,7 +44,7 @@ async function* liveChunks(
   for (const user of users) if (user.chunks) yield user.chunks();
   for (const user of users) {
     if (!user.snapshots) continue;
-    const { roots, held, indexes = [] } = await user.snapshots();
+    const { roots, storedHere, indexes = [] } = await user.snapshots();
     // Consecutive snapshots share most of their chunks, so only the difference from the previous one is listed.
     let previous: ChunkId | undefined;
     for (const root of roots) {
@@ -53,7 +53,7 @@ async function* liveChunks(
         previous = root;
       } catch (error) {
         // A snapshot that this machine does not hold may be absent. If it is being received, its pins protect its chunks.
-        if (toTaskOrgError(error).code !== 'not_found' || held.has(root)) throw error;
+        if (toTaskOrgError(error).code !== 'not_found' || storedHere.has(root)) throw error;
       }
     }
     for (const root of indexes)

@@ -33,14 +33,14 @@ export interface SnapshotImports extends BlobUser {
 }
 
 export function createSnapshotImports(options: ChunkFilesOptions): SnapshotImports {
-  const held = new Map<ChunkId, ImportedSnapshot>();
+  const imported = new Map<ChunkId, ImportedSnapshot>();
   let link: WorkerLink<Reencryption> | undefined;
   let idle: NodeJS.Timeout | undefined;
   let receiving = 0;
 
   async function close(): Promise<void> {
     clearTimeout(idle);
-    held.clear();
+    imported.clear();
     const closing = link;
     link = undefined;
     await closing?.close();
@@ -70,22 +70,22 @@ export function createSnapshotImports(options: ChunkFilesOptions): SnapshotImpor
   return {
     missing: (ids, signal) => worker().call('missing', ids, signal),
     receive: async ({ dataKeys, root }, frames, signal) => {
-      if (held.size >= LIMITS.dataSets)
-        throw new TaskOrgError('busy', `this machine holds ${held.size} imported snapshots; try again in an hour`);
+      if (imported.size >= LIMITS.dataSets)
+        throw new TaskOrgError('busy', `this machine holds ${imported.size} imported snapshots; try again in an hour`);
       receiving++;
       try {
         const newBytes = await acceptAll(dataKeys, frames, signal);
         const { parts, ...converted } = await worker().call('finish', root, signal);
         checkPartNames(parts);
         const snapshot = { ...converted, newBytes };
-        held.set(snapshot.root, snapshot);
+        imported.set(snapshot.root, snapshot);
         return snapshot;
       } finally {
         receiving--;
       }
     },
     get: (root) => {
-      const snapshot = held.get(root);
+      const snapshot = imported.get(root);
       if (snapshot === undefined)
         throw new TaskOrgError('not_found', 'the peer no longer has the data that was sent to it', {
           hint: 'it may have restarted; the same command again sends the data anew',
@@ -96,7 +96,7 @@ export function createSnapshotImports(options: ChunkFilesOptions): SnapshotImpor
     // Also after the release, so that the chunks of an abandoned import are collected.
     inUse: () => idle !== undefined,
     isWriting: () => receiving > 0,
-    snapshots: async () => ({ roots: [...held.keys()], held: new Set() }),
+    snapshots: async () => ({ roots: [...imported.keys()], storedHere: new Set() }),
     close,
   };
 }

@@ -67,7 +67,7 @@ export interface BlobService
 export interface Collector {
   /**
    * Deletes released chunks. Throws busy while a user `isWriting` and no_quorum without current records. Also throws if the index of a
-   * snapshot held here is damaged, because the chunks below it would look like garbage.
+   * snapshot stored here is damaged, because the chunks below it would look like garbage.
    */
   collect(signal: AbortSignal): Promise<void>;
   /** Whether to call `collect` now. It is cheap enough to ask every few seconds. */
@@ -131,12 +131,12 @@ export interface BlobUser {
   writingSince?(): MonoMs | undefined;
   chunks?(): readonly ChunkId[];
   /**
-   * The snapshots that it needs, similar ones next to each other. `held` are those that must be complete on this machine. Of
+   * The snapshots that it needs, similar ones next to each other. `storedHere` are those that must be complete on this machine. Of
    * `indexes`, this machine keeps no content of files.
    */
   snapshots?(): Promise<{
     readonly roots: Iterable<ChunkId>;
-    readonly held: ReadonlySet<ChunkId>;
+    readonly storedHere: ReadonlySet<ChunkId>;
     readonly indexes?: Iterable<ChunkId>;
   }>;
   /** The machines from which a damaged chunk of one of its snapshots can be fetched. */

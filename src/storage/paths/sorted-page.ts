@@ -36,23 +36,23 @@ export function sortedPage<T extends Row>({ sort = 'name', descending, after, li
   const compare = (a: Position, b: Position): number =>
     a.group - b.group || (descending ? ascending(b, a) : ascending(a, b));
   const start = after === undefined ? undefined : parseCursor(after);
-  const held: (Position & { readonly row: T })[] = [];
+  const kept: (Position & { readonly row: T })[] = [];
   let firstLeftOut: Position | undefined;
   let total = 0;
   const trim = (): void => {
-    firstLeftOut = held.sort(compare).splice(limit)[0] ?? firstLeftOut;
+    firstLeftOut = kept.sort(compare).splice(limit)[0] ?? firstLeftOut;
   };
   return {
     add(row: T): void {
       total++;
       const one = { row, path: row.path, group: Number(row.kind !== 'directory'), value: VALUES[sort](row) };
       if ((start && compare(one, start) <= 0) || (firstLeftOut && compare(one, firstLeftOut) > 0)) return;
-      if (held.push(one) >= 2 * limit) trim();
+      if (kept.push(one) >= 2 * limit) trim();
     },
     result(): { items: T[]; total: number; next?: string } {
       trim();
-      const last = firstLeftOut && held.at(-1);
-      const items = held.map(({ row }) => row);
+      const last = firstLeftOut && kept.at(-1);
+      const items = kept.map(({ row }) => row);
       return { items, total, ...(last && { next: `${last.path}/${last.group},${last.value}` }) };
     },
   };

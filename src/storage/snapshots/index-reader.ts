@@ -246,10 +246,10 @@ export function isLarge({ size, packedPieces: pieces }: Entry): boolean {
 
 /** The row's bytes without holes. */
 export function dataBytes({ packedPieces: pieces }: Entry): number {
-  let held = 0;
+  let bytes = 0;
   for (let i = 0; i + PIECE.length < pieces.length; i += PIECE_SLOTS)
-    if (pieces[i + PIECE.chunk] !== 0) held += pieces[i + PIECE.length] as number;
-  return held;
+    if (pieces[i + PIECE.chunk] !== 0) bytes += pieces[i + PIECE.length] as number;
+  return bytes;
 }
 
 /** A piece without a chunk is a hole. */

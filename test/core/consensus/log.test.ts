@@ -7,6 +7,6 @@ test('the log holds only the bytes of its commands, not the buffers in which the
     ({ index, term: 1, payload: { kind: 'command', bytes: arrived.subarray(index, index + 3) } }) as never;
   const log = new RaftLog(0, 0, [entry(1)]);
   log.append([entry(2)]);
-  const held = log.slice(1, 3).map(({ payload }) => 'bytes' in payload && `${Buffer.from(payload.bytes.buffer)}`);
-  expect(held).toEqual(['bcd', 'cde']);
+  const stored = log.slice(1, 3).map(({ payload }) => 'bytes' in payload && `${Buffer.from(payload.bytes.buffer)}`);
+  expect(stored).toEqual(['bcd', 'cde']);
 });

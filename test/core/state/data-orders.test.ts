@@ -163,7 +163,7 @@ describe('an operator', () => {
     s.run(commit('t1', 0, taken(1, G, 1)));
     const holders = [nodeId('n2'), nodeId('n3')];
     expect(code(s.run({ type: 'backup.holders', set: dataSetOf('t1', 0), root: rootOf(1), holders }))).toBe('ok');
-    expect([...s.state.heldData.keys()]).toEqual(['n2', 'n3']);
+    expect([...s.state.dataSetsByHolder.keys()]).toEqual(['n2', 'n3']);
     expect(code(s.run({ type: 'backup.holders', set: dataSetOf('t1', 0), root: rootOf(2), holders }))).toBe(
       'not_found',
     );

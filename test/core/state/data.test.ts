@@ -192,7 +192,7 @@ describe('the next replica', () => {
     s.run(commit('t1', 1, taken(1, G, 1)));
     s.run(update('t1', { backup: POLICY, replicas: 1 }));
     s.run(remove('t1', true));
-    expect(s.state.dataSets.size + s.state.heldData.size).toBe(0);
+    expect(s.state.dataSets.size + s.state.dataSetsByHolder.size).toBe(0);
     expect(code(s.run(commit('t1', 0, taken(2, G, 2))))).toBe('not_found');
   });
   it('keeps the name its data is kept by', () => {

@@ -176,7 +176,7 @@ function indexed(state: ClusterState): Record<string, string[]> {
     closed: [...state.closedSlots.keys()].sort(),
   };
   for (const [n, slots] of state.assignments) found[n] = [...slots.keys()].sort();
-  for (const [n, sets] of state.heldData) found[`data ${n}`] = [...sets].sort();
+  for (const [n, sets] of state.dataSetsByHolder) found[`data ${n}`] = [...sets].sort();
   return found;
 }
 

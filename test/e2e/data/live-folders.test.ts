@@ -118,12 +118,14 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     await expect(fs.readdir(inbox)).rejects.toThrow('ENOTCONN');
     await ok('start', 'app');
     await untilConnected(true);
-    const held = await fs.open(inbox);
+    const handle = await fs.open(inbox);
     try {
       cluster.killAgent(1);
-      await until('it works again', WAIT_MS, () => fs.readFile(`/proc/self/fd/${held.fd}/both`).catch(() => undefined));
+      await until('it works again', WAIT_MS, () =>
+        fs.readFile(`/proc/self/fd/${handle.fd}/both`).catch(() => undefined),
+      );
     } finally {
-      await held.close();
+      await handle.close();
     }
   });
 

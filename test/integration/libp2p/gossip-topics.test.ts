@@ -47,7 +47,7 @@ describe('gossip topics', () => {
           onGossip: () => self.heard(),
           onBroken: () => {},
         },
-        new RateLimiter({ now: () => performance.now(), onHeldOff: () => {} }, counters, SILENT_LOG),
+        new RateLimiter({ now: () => performance.now(), onBanned: () => {} }, counters, SILENT_LOG),
         counters,
       ),
     };

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { encode } from '@ipld/dag-cbor';
 import { afterEach, describe, expect, test } from 'vitest';
 import { bulkProtocol } from '#adapters/libp2p/bulk-server.ts';
-import { BUDGETS, RateLimiter, FIRST_HOLD_MS } from '#adapters/libp2p/rate-limiter.ts';
+import { BUDGETS, RateLimiter, FIRST_BAN_MS } from '#adapters/libp2p/rate-limiter.ts';
 import { Counters } from '#adapters/libp2p/counters.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 import { rpcProtocol } from '#adapters/libp2p/links.ts';
@@ -15,41 +15,41 @@ const GOOD = nodeId('good');
 
 describe('budgets', () => {
   const setup = () => {
-    const held: Misconduct[] = [];
+    const bans: Misconduct[] = [];
     const clock = { now: 1_000_000 };
     const conduct = new RateLimiter(
-      { now: () => clock.now, onHeldOff: (_peer, misconduct) => void held.push(misconduct) },
+      { now: () => clock.now, onBanned: (_peer, misconduct) => void bans.push(misconduct) },
       new Counters(),
       SILENT_LOG,
     );
-    return { held, clock, conduct };
+    return { bans, clock, conduct };
   };
 
   test('a flood of one kind takes no room of another kind, nor of another peer', () => {
-    const { conduct, held } = setup();
+    const { conduct, bans } = setup();
     const { burst } = BUDGETS.facts;
     let taken = 0;
     for (let n = 0; n < 2 * burst; n++) if (conduct.spend(BAD, 'facts')) taken++;
     expect(taken).toBe(burst);
-    expect(held).toEqual([]);
+    expect(bans).toEqual([]);
     for (const lane of ['membership', 'raft', 'lease', 'control'] as const) expect(conduct.spend(BAD, lane)).toBe(true);
     expect(conduct.spend(GOOD, 'facts')).toBe(true);
     expect(conduct.list()).toEqual([{ peer: BAD, what: 'sends more facts than it may', dropped: burst, heldOffMs: 0 }]);
   });
 
   test('who owes twice its burst is held off, longer each time, and comes back with nothing owed', () => {
-    const { conduct, held, clock } = setup();
+    const { conduct, bans, clock } = setup();
     const flood = (): void => {
-      while (!conduct.heldOff(BAD)) conduct.spend(BAD, 'lease');
+      while (!conduct.isBanned(BAD)) conduct.spend(BAD, 'lease');
     };
     flood();
     expect(conduct.spend(BAD, 'membership')).toBe(false);
-    clock.now += FIRST_HOLD_MS;
-    expect(conduct.heldOff(BAD)).toBe(false);
+    clock.now += FIRST_BAN_MS;
+    expect(conduct.isBanned(BAD)).toBe(false);
     expect(conduct.spend(BAD, 'lease')).toBe(true);
     flood();
     flood();
-    expect(held.map((m) => m.heldOffMs)).toEqual([FIRST_HOLD_MS, 2 * FIRST_HOLD_MS]);
+    expect(bans.map((m) => m.heldOffMs)).toEqual([FIRST_BAN_MS, 2 * FIRST_BAN_MS]);
   });
 
   test('budgets fill again with time, up to the burst', () => {
@@ -72,9 +72,9 @@ describe('a member gone bad', () => {
     rig = new Rig();
   });
 
-  const heldOff = (peer: TestPeer): Promise<Misconduct> =>
+  const nextBan = (peer: TestPeer): Promise<Misconduct> =>
     new Promise((resolve) => {
-      peer.recorder.onHeldOff = resolve;
+      peer.recorder.onBanned = resolve;
     });
   const stillServes = async (peer: TestPeer, honest: TestPeer): Promise<void> => {
     const answer = await honest.transport.request(peer.transport.self, 'echo', Uint8Array.of(1), { timeoutMs: 50_000 });
@@ -87,11 +87,11 @@ describe('a member gone bad', () => {
     introduce(peer, honest, bad);
     await honest.transport.dial(peer.transport.self, never);
     await bad.transport.dial(peer.transport.self, never);
-    const held = heldOff(peer);
+    const banned = nextBan(peer);
     const flood = setInterval(() => {
       for (let n = 0; n < 500; n++) bad.transport.send(peer.transport.self, 'lease', randomBytes(16));
     }, 1);
-    const { peer: who, what } = await held;
+    const { peer: who, what } = await banned;
     clearInterval(flood);
     expect({ who, what }).toEqual({ who: bad.transport.self, what: 'sends more renewals of leases than it may' });
     await bad.recorder.until('the end', (heard) => heard.some((event) => event.type === 'disconnected'));
@@ -113,7 +113,7 @@ describe('a member gone bad', () => {
     const connection = await dialRaw(raw, peer);
     await admitRaw(raw, connection, rig.secret);
     const gone = closed(connection);
-    const held = heldOff(peer);
+    const banned = nextBan(peer);
     const open = async (): Promise<void> => {
       while (connection.status === 'open')
         await connection.newStream(protocol, { signal: AbortSignal.timeout(1000) }).then(
@@ -121,7 +121,7 @@ describe('a member gone bad', () => {
           () => {},
         );
     };
-    await Promise.all([held, gone, ...Array.from({ length: 8 }, open)]);
+    await Promise.all([banned, gone, ...Array.from({ length: 8 }, open)]);
     expect(peer.transport.misconduct()[0]?.what).toMatch(/streams|frames/);
     await stillServes(peer, honest);
   });
@@ -137,9 +137,9 @@ describe('a member gone bad', () => {
     const known = [peer, honest].map(({ transport }) => ({ id: transport.self, addresses: transport.addresses() }));
     for (const { transport } of [peer, honest]) transport.setPeers([...known, { id: raw.id, addresses: [] }]);
     await honest.transport.dial(peer.transport.self, never);
-    const held = heldOff(peer);
+    const banned = nextBan(peer);
     let over = false;
-    void held.then(() => {
+    void banned.then(() => {
       over = true;
     });
     while (!over) {
@@ -159,7 +159,7 @@ describe('a member gone bad', () => {
       await gone;
       clearInterval(ask);
     }
-    expect((await held).peer).toBe(raw.id);
+    expect((await banned).peer).toBe(raw.id);
     await stillServes(peer, honest);
   });
 });

@@ -70,11 +70,11 @@ export class Records {
     const index = logIndex(this.#views.length + 1);
     const { result } = apply(this.#state, index, command);
     // Records are immutable, so only the maps that hold them need copying.
-    const { dataSets, tasks, openSlots, closedSlots, heldData } = this.#state;
-    const held = new Map([...heldData].map(([id, sets]) => [id, new Set(sets)]));
+    const { dataSets, tasks, openSlots, closedSlots, dataSetsByHolder } = this.#state;
+    const stored = new Map([...dataSetsByHolder].map(([id, sets]) => [id, new Set(sets)]));
     this.#views.push({
       ...this.#state,
-      ...{ dataSets: new Map(dataSets), tasks: new Map(tasks), heldData: held },
+      ...{ dataSets: new Map(dataSets), tasks: new Map(tasks), dataSetsByHolder: stored },
       ...{ openSlots: new Map(openSlots), closedSlots: new Map(closedSlots) },
     });
     return { ok: true, index, result, copies: 1 };

@@ -83,7 +83,7 @@ it('a snapshot outlives the machine that put it, and only its released chunks ar
 
   const holder = await start(kept.holders[1] as string, HOUR_MS);
   const needed = new Set([kept.root, released.root]);
-  holder.register({ inUse: () => true, snapshots: async () => ({ roots: needed, held: needed }) });
+  holder.register({ inUse: () => true, snapshots: async () => ({ roots: needed, storedHere: needed }) });
   await holder.collect(never);
   const onHolder = async ({ root }: StoredSnapshot) =>
     Buffer.concat(await all(holder.trees.read(root, 'work/file', never)));

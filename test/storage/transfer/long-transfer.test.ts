@@ -12,23 +12,23 @@ it('a transfer that takes longer than its target keeps chunks without a record s
   const ids = Array.from({ length: 4 * LIMITS.chunkIdsPerCall }, (_, i) => chunkId(`chunk${i}`));
   let now = 0;
   /** At the target, and until when. */
-  const held = new Map<ChunkId, number>();
+  const pinnedUntil = new Map<ChunkId, number>();
   let asked: readonly ChunkId[] = [];
   let puts = 0;
-  const isHeld = (id: ChunkId): boolean => (held.get(id) ?? 0) > now;
+  const isPinned = (id: ChunkId): boolean => (pinnedUntil.get(id) ?? 0) > now;
   const exchange = createChunkExchange({
     transport: {
       request: async (_, __, payload) => {
         const wanted = decode<ChunkId[]>(payload);
-        asked = wanted.filter((id) => !isHeld(id));
-        for (const id of wanted) if (isHeld(id)) held.set(id, now + PIN_MS);
+        asked = wanted.filter((id) => !isPinned(id));
+        for (const id of wanted) if (isPinned(id)) pinnedUntil.set(id, now + PIN_MS);
         return encode([...asked]);
       },
       openStream: async (_, method) => {
         expect(method).toBe(METHOD_PUT);
         now += 0.6 * PIN_MS;
         if (++puts > 100) throw new Error('it never ends');
-        for (const id of asked) held.set(id, now + PIN_MS);
+        for (const id of asked) pinnedUntil.set(id, now + PIN_MS);
         const source = (async function* () {
           yield frame(new Uint8Array(0));
         })();
@@ -45,6 +45,6 @@ it('a transfer that takes longer than its target keeps chunks without a record s
     clock: { mono: (): MonoMs => monoMs(now) },
   });
   await exchange.push(ids[0] as ChunkId, nodeId('far'), never);
-  expect(ids.every(isHeld)).toBe(true);
+  expect(ids.every(isPinned)).toBe(true);
   expect(puts).toBe(4);
 });

@@ -34,7 +34,7 @@ export function createSecretService({
 }: FeatureContext): SecretService {
   const files = new SecretFiles(dataDir);
   /** Replicas that may not be in the facts or in a listing yet, and until when their files are kept regardless. */
-  const held = new Map<string, number>();
+  const keptUntil = new Map<string, number>();
   let timer: NodeJS.Timeout | undefined;
   let stopped = false;
 
@@ -45,7 +45,7 @@ export function createSecretService({
       .map(({ taskId, slot }) => `${taskId}.${slot}`);
 
   async function sweep(): Promise<void> {
-    for (const [id, until] of held) if (until <= clock.mono()) held.delete(id);
+    for (const [id, until] of keptUntil) if (until <= clock.mono()) keptUntil.delete(id);
     if ((await files.sweep(() => true)) === 0) return;
     sweepLater();
     // Read before the listing, so that a replica which starts in between is in one of them.
@@ -66,7 +66,7 @@ export function createSecretService({
     );
     await files.sweep((id) => {
       const name = parseReplicaId(id);
-      return held.has(id) || running.has(id) || starting.has(`${name?.taskId}.${name?.slot}`);
+      return keptUntil.has(id) || running.has(id) || starting.has(`${name?.taskId}.${name?.slot}`);
     });
   }
 
@@ -80,7 +80,7 @@ export function createSecretService({
 
   async function deliver(replica: DesiredReplica, holdMs: number): Promise<DesiredReplica> {
     if (replica.spec.stack === undefined && referencesOf(replica.spec).length === 0) return replica;
-    held.set(formatReplicaId(replica), clock.mono() + holdMs);
+    keptUntil.set(formatReplicaId(replica), clock.mono() + holdMs);
     sweepLater();
     return await deliverSecrets(replica, peer.state(), dataKeys, files);
   }
@@ -91,7 +91,7 @@ export function createSecretService({
     withSecrets: (replica, work) =>
       deliver(replica, Number.POSITIVE_INFINITY)
         .then(work)
-        .finally(() => held.delete(formatReplicaId(replica))),
+        .finally(() => keptUntil.delete(formatReplicaId(replica))),
     registryLogin: (registry) => {
       const record = registrySecret(peer.state(), registry);
       return record && parseLogin(secretValue(peer.state(), dataKeys, 'secret', record.name));

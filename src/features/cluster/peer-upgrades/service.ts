@@ -18,7 +18,9 @@ export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService
     inUse: () => latestUpgrade(peer.state()) !== undefined || files().length > 0,
     snapshots: async () => ({
       roots: files().map(({ root }) => root as ChunkId),
-      held: new Set(files().flatMap(({ root, holders }) => (holders.includes(peer.self) ? (root as ChunkId) : []))),
+      storedHere: new Set(
+        files().flatMap(({ root, holders }) => (holders.includes(peer.self) ? (root as ChunkId) : [])),
+      ),
     }),
     holdersOf: (root) => files().flatMap((file) => (file.root === root ? file.holders : [])),
   });

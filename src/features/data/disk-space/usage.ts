@@ -114,7 +114,7 @@ const sizeOf = (one: Amounts): number =>
   one.liveBytes + one.volumeBytes + one.backupBytes + one.standbyBytes + one.branchBytes;
 
 function* recordedAmounts(state: ClusterState, self: NodeId, stamps: readonly LocalStamp[]): Generator<Entry> {
-  for (const id of state.heldData.get(self) ?? []) {
+  for (const id of state.dataSetsByHolder.get(self) ?? []) {
     const { backups = [], branches = [] } = state.dataSets.get(id) ?? {};
     const [oldest, ...later] = backups.filter(({ holders }) => holders.includes(self));
     if (oldest) yield [id, { backupBytes: later.reduce((bytes, { newBytes }) => bytes + newBytes, oldest.sizeBytes) }];
@@ -130,10 +130,10 @@ function* recordedAmounts(state: ClusterState, self: NodeId, stamps: readonly Lo
     yield [id, isStandby ? { standbyBytes: backup.sizeBytes } : { volumeBytes: backup.sizeBytes }];
   }
   for (const { spec, slots } of state.tasks.values())
-    for (const { slot, state: held } of spec.volumes.length > 0 && spec.group === undefined ? slots : []) {
+    for (const { slot, state: slotState } of spec.volumes.length > 0 && spec.group === undefined ? slots : []) {
       const id = dataSetOf(spec.name, slot);
       const isCounted = measured.has(id) || replicatedVolumes.get(state, id) !== undefined;
-      if (held.kind === 'assigned' && held.node === self && !isCounted) yield [id, { unmeasuredVolumes: 1 }];
+      if (slotState.kind === 'assigned' && slotState.node === self && !isCounted) yield [id, { unmeasuredVolumes: 1 }];
     }
 }
 

@@ -213,13 +213,13 @@ function viewSlot({ driver: { peer } }: ApiContext, id: DataSetId): SlotData {
   const task = taskNamed(state, taskName);
   const set = state.dataSets.get(id);
   const newest = newestBackup(set);
-  const held = task?.slots[slot]?.state;
-  const runs = held?.kind === 'assigned';
+  const slotState = task?.slots[slot]?.state;
+  const runs = slotState?.kind === 'assigned';
   const view = {
     slot,
     runs,
     ...(!runs && hasUnsavedWrites(state, id) && { isBehind: true }),
-    ...(isOffsiteOnly(task?.spec) && { isOffsiteOnly: true, ...(runs && { liveOn: held.node }) }),
+    ...(isOffsiteOnly(task?.spec) && { isOffsiteOnly: true, ...(runs && { liveOn: slotState.node }) }),
   };
   if (newest === undefined) return { ...view, isOwn: false, backup: null };
   return { ...view, isOwn: set?.taskId === task?.id, backup: viewBackup(peer, newest) };

@@ -21,7 +21,7 @@ import { stacksIn } from './restore-selection.ts';
 // Writes an export, in this order: new backups of running tasks, chunks, chunk lists and the manifest. It deletes nothing, so an
 // interruption at any point leaves earlier exports intact, and the next one resumes.
 
-interface HeldRoot {
+interface StoredRoot {
   readonly root: ChunkId;
   readonly holders: readonly string[];
 }
@@ -35,7 +35,7 @@ export interface ExportOptions extends Scope {
   /** `totalBytes` is an estimate that changes. */
   readonly progress: { step(text: string): void; moved(bytes: number, totalBytes: number): void };
   /** Gets the snapshots to be copied before any is read. If one expires, it is called again with all that remain. */
-  onRoots?(roots: readonly HeldRoot[]): Promise<void>;
+  onRoots?(roots: readonly StoredRoot[]): Promise<void>;
   /** Throw to end the export without a manifest. */
   beforeCommit?(): Promise<void>;
 }
@@ -100,7 +100,7 @@ export async function writeExport(
     copier = openCopier(client, writer, { receiver: repository.label, dataKeys, dataDir, signal, onChunk });
     const waiting = await rootsToCopy(now, last, copier);
     for (const { newBytes } of waiting.values()) laterBytes += newBytes;
-    const announce = async (...more: HeldRoot[]) =>
+    const announce = async (...more: StoredRoot[]) =>
       await options.onRoots?.([...more, ...[...waiting].map(([root, { holders }]) => ({ root, holders }))]);
     await announce();
     const work: Work = {

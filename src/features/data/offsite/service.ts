@@ -24,7 +24,7 @@ export function createOffsiteService(
   let unsubscribe: (() => void) | undefined;
   blobs.register({
     inUse: () => pins.all(peer.state()).size > 0,
-    snapshots: async () => ({ roots: new Set([...pins.all(peer.state()).values()].flat()), held: new Set() }),
+    snapshots: async () => ({ roots: new Set([...pins.all(peer.state()).values()].flat()), storedHere: new Set() }),
   });
   return {
     routes: (app, api) => offsiteRoutes(app, { ...api, rpc }),

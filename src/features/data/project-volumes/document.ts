@@ -203,7 +203,7 @@ export function planMounts(
       });
       const task = holder?.name ?? service.taskName;
       const backedUp = isData(use) && !service.global && !isOff((holder ?? service).backup);
-      if (!plan.holdings.some((held) => held.task === task && held.volume === store.volume))
+      if (!plan.holdings.some((holding) => holding.task === task && holding.volume === store.volume))
         plan.holdings.push({ ...store, task, isData: isData(use), backedUp });
       const reason = isData(use) ? describe(service, holder, backedUp) : 'read-only copy of the project files';
       plan.verdicts.push({ service: service.name, target, survives: backedUp || !isData(use), reason });

@@ -75,7 +75,7 @@ export function createProjectVolumeService(
   };
   blobs.register({
     inUse: () => selections.size > 0,
-    snapshots: async () => ({ roots: [...selections].map(({ root }) => root), held: new Set() }),
+    snapshots: async () => ({ roots: [...selections].map(({ root }) => root), storedHere: new Set() }),
   });
   return {
     transfers: {

@@ -168,8 +168,10 @@ export async function arrangeVolumes(
 ): Promise<string[]> {
   const { tasks, taskNames } = ctx.peer.state();
   if (isMovedByDeployment(ctx, project)) {
-    const unheld = wanted.filter(({ volume, backedUp }) => backedUp && !liveHolder(ctx.peer.state(), project, volume));
-    const names = unheld.map(({ volume }) => volume);
+    const withoutHolder = wanted.filter(
+      ({ volume, backedUp }) => backedUp && !liveHolder(ctx.peer.state(), project, volume),
+    );
+    const names = withoutHolder.map(({ volume }) => volume);
     const located = await locateVolumes(ctx, project, names);
     return names.filter((volume) => !located.has(volume));
   }

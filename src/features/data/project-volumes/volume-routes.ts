@@ -122,8 +122,8 @@ async function placeOf(
   const deployed = taskNamed(state, task)?.spec;
   const isOfImage = isImageVolumePart(`volume/${volume}`);
   let holder = (deployed ?? target).group ?? task;
-  const isHeld = (): boolean => holdsVolume(taskNamed(state, holder)?.spec ?? { volumes: [] }, volume);
-  if (!isOfImage && !isHeld() && project !== undefined) {
+  const hasHolder = (): boolean => holdsVolume(taskNamed(state, holder)?.spec ?? { volumes: [] }, volume);
+  if (!isOfImage && !hasHolder() && project !== undefined) {
     const moved = Object.fromEntries(ctx.movedVolumes(state, task));
     holder =
       liveHolder(state, project, volume)?.name ??
@@ -133,7 +133,7 @@ async function placeOf(
   const isOfMember = isOfImage && holder !== task;
   const set = dataSetOf(holder, isOfMember ? 0 : slot);
   const path = isOfMember ? `volume/${MEMBER_VOLUMES}/${task}.${slot}/${volume}` : `volume/${volume}`;
-  const hasData = (isOfImage ? deployed !== undefined : isHeld()) || (await isStored(ctx, set, path, signal));
+  const hasData = (isOfImage ? deployed !== undefined : hasHolder()) || (await isStored(ctx, set, path, signal));
   if (!clusterSupports(state, VOLUME_IMPORT_VERSION)) return { hasData };
   const { importedAt } = state.dataSets.get(set) ?? { importedAt: 0 };
   return { hasData, path: `${set}/${path}`, ...(importedAt !== undefined && { importedAt }) };

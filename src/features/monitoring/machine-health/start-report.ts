@@ -39,7 +39,7 @@ export function reportStart({ driver, dataDir, clock }: FeatureContext): (signal
   const { peer } = driver;
   const file = join(dataDir, 'run', 'last-start.json');
   const { applied, events } = peer.state();
-  const held = assignedTo(peer.state(), peer.self);
+  const assigned = assignedTo(peer.state(), peer.self);
   const name = peer.state().peers.get(peer.self)?.name;
   const shutdownIndex =
     events.findLast(({ type, subject }) => type === 'peer.shutdown' && subject === name)?.index ?? 0;
@@ -51,7 +51,7 @@ export function reportStart({ driver, dataDir, clock }: FeatureContext): (signal
     // A shutdown moves the tasks before the peer stops.
     const moved = closedOn(peer.state(), peer.self, shutdownIndex > lastStartIndex ? shutdownIndex : applied);
     // A restart of the peer leaves the other tasks running, and is no news for them.
-    const replicas = new Map([...moved, ...(hasRebooted ? held : [])].map((r) => [`${r.taskId}/${r.slot}`, r]));
+    const replicas = new Map([...moved, ...(hasRebooted ? assigned : [])].map((r) => [`${r.taskId}/${r.slot}`, r]));
     const kind = hasRebooted ? 'rebooted' : 'peer-restarted';
     // Read this late, since the clock is often set only after the boot. A repeated report of the same time is refused.
     const bootedAt = Number(/^btime (\d+)$/m.exec(readText('/proc/stat') ?? '')?.[1]) * 1000;

@@ -63,8 +63,8 @@ function replaced(loss: Loss, before: Outcome, after: Outcome, { state }: Cluste
   if (next === undefined || next.node === null)
     return { ...loss, to: null, expectedMs: null, reason: `${what}: ${after.reason || loss.reason}` };
   if (!hasSwitched && next.task === old.task && loss.to !== null) return { ...loss, to: next.node };
-  const held = taskNamed(state, next.task)?.slots[0]?.state;
-  const waitMs = held?.kind === 'assigned' ? Math.max(0, held.at - lostAt) : 0;
+  const slotState = taskNamed(state, next.task)?.slots[0]?.state;
+  const waitMs = slotState?.kind === 'assigned' ? Math.max(0, slotState.at - lostAt) : 0;
   const replacement = hasSwitched ? after.architecture : next.variant;
   return {
     ...loss,

@@ -11,7 +11,7 @@ function holder(fetchMs = 0) {
   ];
   const state = {
     tables: new Map(),
-    heldData: new Map([['a', ['db.0']]]),
+    dataSetsByHolder: new Map([['a', ['db.0']]]),
     dataSets: new Map([['db.0', { backups, branches: [] }]]),
   };
   const world = { disk: [] as string[], rollbacks: 0, now: 0, isReachable: true };

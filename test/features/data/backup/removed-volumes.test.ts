@@ -49,8 +49,8 @@ async function start(machine: string, names: readonly string[], version = 8) {
     cluster: { ...records.latest.cluster, version },
   });
   const ctx = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
-  const { slot, generation, state: held } = cluster.slot;
-  const base = held.kind === 'assigned' && held.base !== undefined ? { base: held.base } : {};
+  const { slot, generation, state: slotState } = cluster.slot;
+  const base = slotState.kind === 'assigned' && slotState.base !== undefined ? { base: slotState.base } : {};
   await restoreData(ctx, { taskId, slot, generation, specVersion: 1, spec, exclusive: true, ...base }, runtime, never);
   const scheduler = cluster.scheduler(ctx);
   return { ctx, scheduler, backUp: async () => ctx.trees.parts((await scheduler.backUpNow(SET)).root, never) };

@@ -55,7 +55,7 @@ const always = Number.POSITIVE_INFINITY;
 const backUp = (ctx: BackupContext): Promise<unknown> => cluster.scheduler(ctx).backUpNow(SET);
 
 /** What a holder has of a backup, restored on a machine that had nothing. */
-async function heldBy(holder: string, root: ChunkId): Promise<readonly string[]> {
+async function storedOn(holder: string, root: ChunkId): Promise<readonly string[]> {
   const { machines } = cluster;
   // Of the source what its disk has, whoever was killed there.
   if (holder === 'source') machines.add(holder);
@@ -98,7 +98,7 @@ it.each<Fault>(['killed', 'disk full'])(
       if (!wasHit) expect(newest && written.get(newest.root)).toEqual(now);
       const holder = newest?.holders[calls % newest.holders.length];
       if (newest !== undefined && holder !== undefined)
-        expect(await heldBy(holder, newest.root)).toEqual(written.get(newest.root));
+        expect(await storedOn(holder, newest.root)).toEqual(written.get(newest.root));
     }
     expect(calls).toBeGreaterThan(fault === 'killed' ? 100 : 5);
   },

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { backupsHeldBy, liveRoots } from '#core/backup/repair.ts';
+import { backupsStoredOn, liveRoots } from '#core/backup/repair.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { createCatalog, checkStatePair } from '#core/state/catalog.ts';
 import { discardedVolumes, replicatedVolumes } from '#core/state/replicated-volumes.ts';
@@ -119,7 +119,7 @@ describe('a stack in the trash', () => {
     expect(contentsOf(state)).toEqual(NOTHING);
     const kept = [rootOf('seed'), rootOf(1), rootOf(2)];
     expect([...liveRoots(state)].sort()).toEqual(kept.toSorted());
-    expect(backupsHeldBy(state, nodeId('n2'))).toHaveLength(3);
+    expect(backupsStoredOn(state, nodeId('n2'))).toHaveLength(3);
     for (const { key, value } of dumpState(state)) expect(checkStatePair(key, value, state.catalog).ok, key).toBe(true);
 
     // Another peer has the same records in another order.

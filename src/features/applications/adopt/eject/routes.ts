@@ -47,7 +47,10 @@ export function ejectRoutes(
 ): (app: Routes, api: ApiContext) => void {
   const handOvers = new Map<string, { readonly ended: Promise<void>; readonly inUse: Set<ChunkId> }>();
   const roots = (): ChunkId[] => [...handOvers.values()].flatMap(({ inUse }) => [...inUse]);
-  blobs.register({ inUse: () => handOvers.size > 0, snapshots: async () => ({ roots: roots(), held: new Set() }) });
+  blobs.register({
+    inUse: () => handOvers.size > 0,
+    snapshots: async () => ({ roots: roots(), storedHere: new Set() }),
+  });
   const journal = () => import('../moves/journal.ts');
 
   async function run(api: ApiContext, stack: string, inUse: Set<ChunkId>, reply: FastifyReply): Promise<void> {

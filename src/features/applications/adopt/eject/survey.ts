@@ -48,10 +48,10 @@ export function chooseLive(state: ClusterState, stack: string, isAll: boolean): 
         hint: 'run task-org up with its service first; after an eject, only that Docker and the off-site copy have the files',
       });
   return stackTasks(state, stack).flatMap(({ spec: { name, backup }, slots }) =>
-    slots.flatMap(({ slot, state: held }) => {
+    slots.flatMap(({ slot, state: slotState }) => {
       const set = dataSetOf(name, slot);
       if (activeVolume(state, set) === undefined) return [];
-      if (held.kind === 'assigned') return isAll || backup?.history !== undefined ? set : [];
+      if (slotState.kind === 'assigned') return isAll || backup?.history !== undefined ? set : [];
       if (backup?.history !== 'offsite') return [];
       throw new TaskOrgError('refused', `${name} does not run, and the cluster has no backup of its files`, {
         hint: `task-org start ${name}, and run task-org eject again`,

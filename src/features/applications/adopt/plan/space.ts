@@ -97,8 +97,8 @@ export async function withCopiedBytes(
   const { items } = await client.get<Listing<MachineUsage>>('/v1/disk-usage');
   const sets = new Set<string>(loads.map(({ spec }) => dataSetOf(spec.name, 0)));
   const measured = (machine: Machine): Machine => {
-    const held = items.find(({ id }) => id === machine.id)?.usage?.dataSets.filter(({ id }) => sets.has(id)) ?? [];
-    return { ...machine, copiedBytes: held.reduce((sum, { liveBytes }) => sum + liveBytes, 0) };
+    const stored = items.find(({ id }) => id === machine.id)?.usage?.dataSets.filter(({ id }) => sets.has(id)) ?? [];
+    return { ...machine, copiedBytes: stored.reduce((sum, { liveBytes }) => sum + liveBytes, 0) };
   };
   return [measured(machines[0]), ...machines.slice(1).map(measured)];
 }
@@ -175,7 +175,7 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
     const needs = spaceNeeds({ bytes, replication: spec.replication, backup: spec.backup }, left);
     for (const [i, total] of totals.entries()) {
       total.neededBytes += needs.machines[i]?.neededBytes ?? 0;
-      for (const held of needs.machines[i]?.holds ?? []) total.holds.add(held);
+      for (const kind of needs.machines[i]?.holds ?? []) total.holds.add(kind);
     }
     const flag = `--backup ${serviceOf(spec)}=`;
     const [problem, ...choices] = describeSpaceNeeds(

@@ -23,9 +23,9 @@ export function keepDeployed(
   return specs.map((spec) => {
     const old = keep.includes(spec.name) ? taskNamed(state, spec.name)?.spec : undefined;
     if (old === undefined || old.stack !== spec.stack || old.volumesOnly) return spec;
-    const held = volumeNames(old);
-    const losesVolume = specs.some((other) => other !== spec && volumeNames(other).some((one) => held.includes(one)));
-    const lacksVolume = spec.service === undefined && volumeNames(spec).some((one) => !held.includes(one));
+    const owned = volumeNames(old);
+    const losesVolume = specs.some((other) => other !== spec && volumeNames(other).some((one) => owned.includes(one)));
+    const lacksVolume = spec.service === undefined && volumeNames(spec).some((one) => !owned.includes(one));
     if (old.group !== spec.group || losesVolume || lacksVolume)
       throw new TaskOrgError('refused', `${spec.name} cannot stay as it is, because its shared volumes have changed`, {
         hint: 'nothing was changed; run task-org compose up without --no-recreate first',

@@ -62,8 +62,8 @@ export function planStart(
   const mounted = starting.flatMap((task) => bindsOf(all, task));
   const seeds = new Map<TaskRecord, Bind[]>();
   const warnings: string[] = [];
-  for (const [holder, held] of Map.groupBy(mounted, (one) => one.holder)) {
-    const edited = binds.filter(({ volume, seed }) => held.some((one) => one.volume === volume && one.seed !== seed));
+  for (const [holder, owned] of Map.groupBy(mounted, (one) => one.holder)) {
+    const edited = binds.filter(({ volume, seed }) => owned.some((one) => one.volume === volume && one.seed !== seed));
     if (edited.length === 0) continue;
     // Files are delivered only while nothing writes to the volume.
     const others = all.filter(

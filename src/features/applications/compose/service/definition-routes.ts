@@ -19,9 +19,9 @@ async function findEditable(api: ApiContext, name: string): Promise<TaskRecord[]
   const tasks = findStack(api, name);
   const obstacle = whyNotRunnable(api.driver.peer.state(), name);
   if (obstacle !== undefined) throw new TaskOrgError('refused', obstacle);
-  const held = tasks.find(({ spec }) => spec.volumesOnly);
-  if (held !== undefined)
-    throw new TaskOrgError('refused', `compose run is using the volumes of ${held.spec.name}`, {
+  const holder = tasks.find(({ spec }) => spec.volumesOnly);
+  if (holder !== undefined)
+    throw new TaskOrgError('refused', `compose run is using the volumes of ${holder.spec.name}`, {
       hint: 'edit the stack once it has ended',
     });
   return tasks.filter(({ spec }) => !spec.oneOff);

@@ -52,11 +52,11 @@ export async function planRegrouping(
   const { stack } = change;
   const { peer } = api.driver;
   if (!clusterSupports(peer.state(), TRANSFER_VERSION)) return undefined;
-  const unheld = arrivals(peer.state(), stack, change.specs)
+  const withoutHolder = arrivals(peer.state(), stack, change.specs)
     .filter(({ volume, to }) => to.backup !== undefined && liveHolder(peer.state(), stack, volume) === undefined)
     .map(({ volume }) => volume);
   const { volumeHolders, holderDeletedAt } = stacks.get(peer.state(), stack) ?? {};
-  const stored = await volumes.locate(stack, unheld, volumeHolders, holderDeletedAt);
+  const stored = await volumes.locate(stack, withoutHolder, volumeHolders, holderDeletedAt);
   const state = peer.state();
   const { moves, regrouped } = planTransfer(state, { ...change, stored });
   if (moves.length === 0) return undefined;

@@ -98,7 +98,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
     const [first = {}] = members;
     const { onNodeLoss: given, priority } = settingsOf(project, first, false);
     // If the group left, such a member could not start even when its machine is back. Only new settings decide this.
-    const isHeld = [...sorted].some(
+    const isTiedToMachine = [...sorted].some(
       ([name, { binds }]) =>
         plan.fields.get(name)?.group === owner.name &&
         (binds.some(({ pinned }) => pinned) ||
@@ -106,7 +106,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
             pinningHostPaths({ binds }).length > 0 &&
             settingsOf(project, project.services.get(name) ?? {}, false).onNodeLoss !== 'reschedule')),
     );
-    const onNodeLoss = isHeld || members.some((one) => deviceHostOf(project, one)) ? 'wait' : given;
+    const onNodeLoss = isTiedToMachine || members.some((one) => deviceHostOf(project, one)) ? 'wait' : given;
     const decider = decidingMember(project, members);
     const replication = decider && replicationOf(project, decider, true);
     return checked(project, decider ?? first, { onNodeLoss, priority, ...owner, replication, stack: project.name });

@@ -42,7 +42,7 @@ export function createCopyDataService(ctx: FeatureContext, blobs: AgentBlobs, of
     ));
 
   const kept = () => snapshotsKeptBy(peer.state(), peer.self).map(({ root }) => root);
-  blobs.register({ inUse: () => kept().length > 0, snapshots: async () => ({ roots: kept(), held: new Set() }) });
+  blobs.register({ inUse: () => kept().length > 0, snapshots: async () => ({ roots: kept(), storedHere: new Set() }) });
   blobs.space.register({ kinds: ['stack-copy'], list: async () => (await (await loading)?.spaceItems()) ?? [] });
 
   async function answer(question: Question, signal: AbortSignal): Promise<CopyFault | null> {

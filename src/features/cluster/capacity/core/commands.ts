@@ -48,19 +48,19 @@ export const relieveMemory = defineCommand({
     const { state, by: node } = change;
     const task = state.tasks.get(taskId);
     const record = task?.slots[slot];
-    const held = record?.state;
+    const slotState = record?.state;
     if (
       !task ||
       !record ||
-      held?.kind !== 'assigned' ||
-      held.node !== node ||
+      slotState?.kind !== 'assigned' ||
+      slotState.node !== node ||
       !sameGeneration(record.generation, generation)
     )
       return refused('stale', `slot ${slot} of ${taskId} has left the machine`);
     if (remedy.kind === 'move') {
       if (remedy.to === node || !state.peers.has(remedy.to)) return refused('refused', 'the target is no other member');
       const move = { to: remedy.to, outOfMemory: true } as const;
-      putTask(change, task, withSlot(task, { ...record, state: { ...held, move } }));
+      putTask(change, task, withSlot(task, { ...record, state: { ...slotState, move } }));
     } else if (remedy.kind === 'evict') {
       const eviction = { evicts: remedy.evicts, node, slot };
       const stale = evictionRefusal(state, task, eviction);

@@ -63,14 +63,14 @@ function createStep(): ControllerStep {
   ): { move?: PlannedMove; to?: NodeId } {
     const task = last && ctx.state.tasks.get(last.task.id);
     const slot = task?.desired === 'running' ? task.slots[last?.slot ?? 0] : undefined;
-    const held = slot?.state.kind === 'assigned' ? slot.state : undefined;
+    const assigned = slot?.state.kind === 'assigned' ? slot.state : undefined;
     if (schedule === undefined || (windowStart(schedule, ctx.wall) ?? Infinity) > ctx.wall) {
       const move = last;
       [last, earlier] = [undefined, []];
       // Its copy was not finished in time. A move to its own machine cancels the move.
-      return move && held?.move?.to === move.to ? { move, to: held.node } : {};
+      return move && assigned?.move?.to === move.to ? { move, to: assigned.node } : {};
     }
-    const replica = task && slot && held && replicaOf(ctx.facts.get(held.node), task, slot);
+    const replica = task && slot && assigned && replicaOf(ctx.facts.get(assigned.node), task, slot);
     const isHealthy = replica?.state === 'running' && ['none', 'healthy'].includes(replica.health);
     if ((slot !== undefined && !isHealthy) || !isCalm(ctx)) return {};
     const [next] = planRebalance(ctx, { copyData: schedule.copyData, maxMoves: LOOK_AHEAD, earlier });

@@ -53,16 +53,16 @@ function hasLocalData(state: ClusterState, task: TaskRecord): boolean {
 }
 
 export const awaitsMachine: NonNullable<ApplyHook['awaitsMachine']> = (state, { task, slot }, isUp) => {
-  const held = slot.state;
-  const node = held.kind === 'assigned' ? held.node : owesHandOver(task, slot);
+  const slotState = slot.state;
+  const node = slotState.kind === 'assigned' ? slotState.node : owesHandOver(task, slot);
   const absence = node && state.peers.has(node) ? absences.get(state, node) : undefined;
   if (node === undefined || absence === undefined || task.desired !== 'running') return undefined;
   const isUnsaved =
     !absence.isSaved && dataLocation(state, groupOwner(state, task.spec) ?? task, slot).kind === 'backup';
   const isLocal = hasLocalData(state, task);
   // A machine that is up asks for moves itself, and hands backed-up data over. Later, a move is an operator's decision.
-  const isMoved = held.kind === 'assigned' && held.move !== undefined && !(isLocal && isUp(node));
-  const waits = held.kind === 'assigned' ? (isLocal || isUnsaved) && !isMoved : isUnsaved && !isUp(node);
+  const isMoved = slotState.kind === 'assigned' && slotState.move !== undefined && !(isLocal && isUp(node));
+  const waits = slotState.kind === 'assigned' ? (isLocal || isUnsaved) && !isMoved : isUnsaved && !isUp(node);
   if (!waits) return undefined;
   const next = absence.reason === 'reboot' ? 'see task-org cluster reboot --status' : SHUTDOWN_HINT;
   return `waits for ${peerName(state, node)}, which has its newest data and is not back from its ${absence.reason}; ${next}`;

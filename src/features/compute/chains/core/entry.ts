@@ -10,7 +10,7 @@ import type { Counts } from '../model/views.ts';
 
 /** A packet fails once it has crashed a handler this often on its own. The first crash may have been caused by another packet. */
 const MAX_CRASHES = 2;
-const MAX_HELD_BYTES = 256 * 1024 * 1024;
+const MAX_PENDING_BYTES = 256 * 1024 * 1024;
 const FIRST_BACKOFF_MS = 20;
 const MAX_BACKOFF_MS = 500;
 /** Without any word of an attempt after this share of the timeout, the packet is sent again. */
@@ -77,7 +77,7 @@ export class Entry {
   readonly #due = new Set<Pending>();
   readonly #byId = new Map<number, Pending>();
   #nextSequence = 1;
-  #heldBytes = 0;
+  #pendingBytes = 0;
   #progressAt = 0;
   /** How many packets may be open beyond the handlers' capacity. */
   #slack = 1;
@@ -102,7 +102,7 @@ export class Entry {
 
   /** In retry mode, submit only while this holds. In drop mode, old packets are discarded. */
   hasCapacity({ queue }: EntryContext['spec']): boolean {
-    return this.#waiting.length < queue && this.#heldBytes < MAX_HELD_BYTES;
+    return this.#waiting.length < queue && this.#pendingBytes < MAX_PENDING_BYTES;
   }
 
   knows(id: number): boolean {
@@ -145,7 +145,7 @@ export class Entry {
       crashes: 0,
       isolate: false,
     };
-    this.#heldBytes += packet.body.length;
+    this.#pendingBytes += packet.body.length;
     // A body that was cut off under an earlier limit must not pass a raised one.
     if (size > Math.min(spec.maxPacketBytes, packet.body.length)) {
       const error = `the packet exceeds ${spec.maxPacketBytes} bytes; raise maxPacket or send a smaller one`;
@@ -153,7 +153,7 @@ export class Entry {
       return;
     }
     this.#waiting.push(pending);
-    const isOverfull = () => this.#waiting.length > spec.queue || this.#heldBytes > MAX_HELD_BYTES;
+    const isOverfull = () => this.#waiting.length > spec.queue || this.#pendingBytes > MAX_PENDING_BYTES;
     while (spec.delivery === 'drop' && this.#waiting.length > 0 && isOverfull())
       this.#drop(this.#waiting.shift() as Pending, 'newer packets filled the queue', now);
   }
@@ -249,7 +249,7 @@ export class Entry {
     for (const id of ids) this.#byId.delete(id);
     this.#open.delete(pending);
     this.#due.delete(pending);
-    this.#heldBytes -= pending.packet.body.length;
+    this.#pendingBytes -= pending.packet.body.length;
     this.counts[how.status === 'ok' ? 'completed' : how.status]++;
     if (ids.length > 0 && how.cause !== 'timeout') this.#progressAt = now;
     const times = { totalMs: now - acceptedAt, waitMs: (ids.length > 0 ? sentAt : now) - acceptedAt };

@@ -65,7 +65,7 @@ export function createSnapshots(ctx: FeatureContext, blobs: AgentBlobs): Snapsho
     chunks: () => [...uploading].flat(),
     snapshots: async () => ({
       roots: new Set(all().map(({ root }) => root)),
-      held: new Set(all().flatMap(({ root, holders }) => (holders.includes(peer.self) ? root : []))),
+      storedHere: new Set(all().flatMap(({ root, holders }) => (holders.includes(peer.self) ? root : []))),
     }),
     holdersOf,
   });

@@ -96,9 +96,13 @@ const bySize = (a: Cursor, b: Cursor): number =>
 function reserveCapacity(tasks: readonly Prepared[], bins: readonly Bin[], withoutJobs: readonly Bin[]): void {
   const actual = new Map(withoutJobs.map((bin, i) => [bin, bins[i] as Bin]));
   const emptiestFirst = withoutJobs.toSorted((a, b) => tightestFirst(actual.get(b) as Bin, actual.get(a) as Bin));
-  for (const held of pack(tasks, emptiestFirst, 'first') ?? []) {
-    reserve(held);
-    reserve({ task: held.task, bin: actual.get(held.bin) as Bin, cpuset: held.task.spec.cpuset ?? [] });
+  for (const reservation of pack(tasks, emptiestFirst, 'first') ?? []) {
+    reserve(reservation);
+    reserve({
+      task: reservation.task,
+      bin: actual.get(reservation.bin) as Bin,
+      cpuset: reservation.task.spec.cpuset ?? [],
+    });
   }
 }
 

@@ -112,12 +112,12 @@ function stillFits(state: ClusterState, job: JobRecord, placements: readonly Tas
   const { tasks } = specOf(state, job);
   if (tasks.length !== placements.length || state.tasks.size + tasks.length > LIMITS.tasks || takenName(state, job))
     return false;
-  const held = new Map<NodeId, Demand[]>();
+  const demands = new Map<NodeId, Demand[]>();
   return tasks.every(({ spec }, i) => {
     const { node, capacity, cpuset } = placements[i] as TaskPlacement;
-    const others = held.get(node) ?? tasksOn(state, node).map((task) => task.spec);
+    const others = demands.get(node) ?? tasksOn(state, node).map((task) => task.spec);
     const wanted = { cpus: spec.cpus, memoryBytes: spec.memoryBytes, cpuset };
-    held.set(node, [...others, wanted]);
+    demands.set(node, [...others, wanted]);
     return state.peers.get(node)?.availability === 'active' && shortage(capacity, others, wanted) === undefined;
   });
 }

@@ -47,8 +47,8 @@ export function createJobViewer(view: ClusterView, wall: number): (job: JobRecor
   }
 
   function evictionOf([run]: JobRecord['runs']): string | undefined {
-    const held = run && state.tasks.get(run.id)?.slots[0]?.state;
-    return held?.kind === 'closed' && held.evicted ? `waits for room; ${held.reason}` : undefined;
+    const slotState = run && state.tasks.get(run.id)?.slots[0]?.state;
+    return slotState?.kind === 'closed' && slotState.evicted ? `waits for room; ${slotState.reason}` : undefined;
   }
 
   function handOverOf({ tasks }: JobSpec, runs: JobRecord['runs']): string | undefined {

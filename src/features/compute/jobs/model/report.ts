@@ -27,7 +27,7 @@ export interface StrategyReport extends Record<Metric, Distribution> {
   readonly succeeded: number;
   /** From the first submission to the last result. */
   readonly makespanMs: number;
-  /** Share of all cores that these jobs held over the makespan. */
+  /** Share of all cores that these jobs used over the makespan. */
   readonly utilisation: number;
   /** The same for each machine, in equal slices of the makespan. */
   readonly heatMap: readonly { readonly node: string; readonly shares: readonly number[] }[];
@@ -72,7 +72,7 @@ function summarize(strategy: string, jobs: readonly Completed[], cores: Readonly
   );
   const byNode = Map.groupBy(spans, (span) => span.node);
   const machines = [...new Set([...cores.keys(), ...byNode.keys()])].map((node) => {
-    const held = Array.from({ length: HEAT_MAP_COLUMNS }, (_, i) =>
+    const usedCpus = Array.from({ length: HEAT_MAP_COLUMNS }, (_, i) =>
       sum(
         (byNode.get(node) ?? []).map(
           ({ cpus, start, end }) =>
@@ -81,7 +81,7 @@ function summarize(strategy: string, jobs: readonly Completed[], cores: Readonly
       ),
     );
     // A machine that is gone is measured against its peak.
-    return { node, held, capacity: cores.get(node) || Math.max(1, ...held) };
+    return { node, usedCpus, capacity: cores.get(node) || Math.max(1, ...usedCpus) };
   });
   return {
     strategy,
@@ -89,13 +89,15 @@ function summarize(strategy: string, jobs: readonly Completed[], cores: Readonly
     succeeded: jobs.filter((job) => job.state === 'succeeded').length,
     makespanMs,
     utilisation:
-      sum(machines.flatMap(({ held }) => held)) / HEAT_MAP_COLUMNS / sum(machines.map(({ capacity }) => capacity)),
+      sum(machines.flatMap(({ usedCpus }) => usedCpus)) /
+      HEAT_MAP_COLUMNS /
+      sum(machines.map(({ capacity }) => capacity)),
     waitMs: distribution(jobs, 'waitMs'),
     runMs: distribution(jobs, 'runMs'),
     totalMs: distribution(jobs, 'totalMs'),
-    heatMap: machines.map(({ node, held, capacity }) => ({
+    heatMap: machines.map(({ node, usedCpus, capacity }) => ({
       node,
-      shares: held.map((cpus) => Number((cpus / capacity).toFixed(3))),
+      shares: usedCpus.map((cpus) => Number((cpus / capacity).toFixed(3))),
     })),
   };
 }

@@ -1,6 +1,6 @@
 import { LEASES_VERSION } from '#core/backup/holders.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
-import { backupsHeldBy, liveRoots } from '#core/backup/repair.ts';
+import { backupsStoredOn, liveRoots } from '#core/backup/repair.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { trashedData } from '#core/state/trash.ts';
 import { backupOf, type ChunkId, hasBackups, newestBackup } from '#model/backups.ts';
@@ -19,7 +19,7 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
     const { peer, local } = ctx;
     const indexOnly = await indexOnlyRoots(ctx);
     const roots = liveRoots(peer.state());
-    const held = new Set(backupsHeldBy(peer.state(), peer.self).map((backup) => backup.root));
+    const storedHere = new Set(backupsStoredOn(peer.state(), peer.self).map((backup) => backup.root));
     const { dataSets, tasks } = peer.state();
     for (const { set, taskId, root, recorded } of await allStamps(ctx)) {
       const wasRemoved = recorded && !hasBackups(dataSets.get(set)) && isOffsiteOnly(tasks.get(taskId)?.spec);
@@ -31,9 +31,9 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
       .values())
       if (base !== undefined) roots.add(base);
     for (const { stamp } of await local.aside()) if (stamp.root !== null) roots.add(stamp.root);
-    const indexes = indexOnly.filter((root) => !held.has(root));
+    const indexes = indexOnly.filter((root) => !storedHere.has(root));
     for (const root of indexes) roots.delete(root);
-    return { roots, held, indexes };
+    return { roots, storedHere, indexes };
   },
   holdersOf: (root) =>
     [...ctx.peer.state().dataSets.values(), ...trashedData.all(ctx.peer.state()).values()].flatMap(

@@ -1,4 +1,4 @@
-import { backupsHeldBy } from '#core/backup/repair.ts';
+import { backupsStoredOn } from '#core/backup/repair.ts';
 import type { ChunkId } from '#model/backups.ts';
 import type { BackupContext } from './context.ts';
 
@@ -18,13 +18,13 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
   const failed = new Set<ChunkId>();
   /** The last backup that was found complete. The next is checked only where it differs. */
   let than: ChunkId | undefined;
-  const held = () => backupsHeldBy(peer.state(), peer.self);
+  const storedHere = () => backupsStoredOn(peer.state(), peer.self);
 
   return async (retry) => {
     if (rollbacks !== peer.rollbacks()) {
       rollbacks = peer.rollbacks();
       than = undefined;
-      unchecked = new Set(held().map(({ root }) => root));
+      unchecked = new Set(storedHere().map(({ root }) => root));
     }
     if (retry) {
       for (const root of failed) unchecked.add(root);
@@ -33,7 +33,7 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
     if (unchecked.size === 0) return;
     const until = clock.mono() + ROUND_BUDGET_MS;
     // Newest first. A data set lists its oldest backup first.
-    for (const backup of held().toReversed()) {
+    for (const backup of storedHere().toReversed()) {
       const { root } = backup;
       if (clock.mono() > until) return;
       if (!unchecked.delete(root)) continue;

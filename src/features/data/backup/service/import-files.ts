@@ -48,13 +48,13 @@ export const newestIn = ({ driver }: ApiContext, { id }: Slot): BackupRecord | u
 /** The parts of the newest backup and those that the task declares, without saved process memory. One of them must hold `path`. */
 export async function partsIn(ctx: WriterContext, slot: Slot, signal: AbortSignal, path?: string): Promise<string[]> {
   const [{ paths }, { task }] = [ctx.blobs, slot];
-  const held = await paths.call('parts', [paths.of(newestIn(ctx, slot))], { path: '' }, signal);
+  const stored = await paths.call('parts', [paths.of(newestIn(ctx, slot))], { path: '' }, signal);
   const declared = task && [
     ...(task.spec.runtime === 'process' && !holdsSharedVolumes(task.spec) ? ['work'] : []),
     ...volumesOf(task).map(({ name }) => `volume/${name}`),
     ...(keepsLayer(task.spec) ? LAYER_PARTS : []),
   ];
-  const parts = [...new Set([...held, ...(declared ?? [])])].filter((name) => name !== 'memory');
+  const parts = [...new Set([...stored, ...(declared ?? [])])].filter((name) => name !== 'memory');
   if (path === undefined || parts.includes(partOf(path))) return parts;
   throw new TaskOrgError('invalid_input', `${path} is in no part of the data`, { hint: `parts: ${parts.join(', ')}` });
 }

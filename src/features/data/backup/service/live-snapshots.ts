@@ -73,7 +73,7 @@ export function createLiveSnapshots(
         if (!isWanted || ctx.clock.wall() - mtimeMs > UNUSED_MS) await rm(path);
         else if (isChunkName(root)) indexes.add(root);
       }
-      return { roots: [], held: new Set(), indexes };
+      return { roots: [], storedHere: new Set(), indexes };
     },
   });
 

@@ -49,9 +49,9 @@ export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSig
 /** Whether a replica of the slot is on this machine, or is expected because the slot is assigned or moving here. */
 export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' | 'taskId'>): boolean {
   const { slot } = partsOfDataSet(stamp.set);
-  const held = peer.state().tasks.get(stamp.taskId)?.slots[slot]?.state;
-  if (held?.kind === 'assigned' && held.node === peer.self) return true;
-  if (held !== undefined && 'move' in held && held.move?.to === peer.self) return true;
+  const slotState = peer.state().tasks.get(stamp.taskId)?.slots[slot]?.state;
+  if (slotState?.kind === 'assigned' && slotState.node === peer.self) return true;
+  if (slotState !== undefined && 'move' in slotState && slotState.move?.to === peer.self) return true;
   return peer
     .replicas()
     .some((c) => c.taskId === stamp.taskId && c.slot === slot && c.state !== 'finished' && c.state !== 'failed');

@@ -16,10 +16,10 @@ function dueBackup(state: ClusterState, { taskId, slot }: { readonly taskId: Tas
   const { spec, slots } = state.tasks.get(taskId) ?? {};
   if (spec?.backup === undefined || isOffsiteOnly(spec) || adoptionPhase(state, spec) === 'copying') return undefined;
   const set = dataSetOf(spec.name, slot);
-  const held = slots?.[slot]?.state;
+  const slotState = slots?.[slot]?.state;
   const [backupAt, assignedAt] = [
     newestBackup(state.dataSets.get(set))?.at,
-    held?.kind === 'assigned' ? held.at : undefined,
+    slotState?.kind === 'assigned' ? slotState.at : undefined,
   ];
   return { set, everyMs: spec.backup.everyMs, backupAt, assignedAt };
 }

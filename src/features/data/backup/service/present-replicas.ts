@@ -42,12 +42,12 @@ export function watchReplicas(
       const runtime = task && ctx.runtime(task.spec.runtime);
       if (state !== 'running' && state !== 'stopping') continue;
       if (task?.spec.backup === undefined || runtime === undefined) continue;
-      const held = task.slots[slot]?.state;
+      const slotState = task.slots[slot]?.state;
       const { spec, specVersion: wanted } = taskAt(task, slot);
       // After an update the old replica is still here, and needs its final backup under its own id.
       const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
       const replica = { taskId, slot, generation, specVersion, spec, exclusive: false };
-      const idGeneration = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
+      const idGeneration = (slotState?.kind === 'assigned' ? slotState.adopted : undefined) ?? generation;
       const replicaId = formatReplicaId({ ...replica, generation: idGeneration });
       const isHolder = spec.volumesOnly && spec.replication && adoptionPhase(peer.state(), spec) === 'copying';
       if (isHolder || wasFilling.has(replicaId)) filling.add(replicaId);

@@ -14,8 +14,8 @@ const recordsOf = (set: DataSetRecord | undefined) => [...(set?.backups ?? []), 
 /** Retention does not count: it removes backups only together with recording a new one. */
 function isRemoval(before: DataSetRecord, after: DataSetRecord | undefined, self: NodeId): boolean {
   if (after === undefined) return true;
-  const isHeld = (set: DataSetRecord): boolean => recordsOf(set).some(({ holders }) => holders.includes(self));
-  if (isHeld(before) && !isHeld(after)) return true;
+  const isStoredHere = (set: DataSetRecord): boolean => recordsOf(set).some(({ holders }) => holders.includes(self));
+  if (isStoredHere(before) && !isStoredHere(after)) return true;
   return newestBackup(before)?.root === newestBackup(after)?.root && recordsOf(after).length < recordsOf(before).length;
 }
 

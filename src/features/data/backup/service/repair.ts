@@ -1,5 +1,5 @@
 import { DEFAULT_COPIES, runsOn as runnerOf } from '#core/backup/recovery-estimate.ts';
-import { isPresent, repairerAmong, backupsHeldBy, type Repair, repairNeeded } from '#core/backup/repair.ts';
+import { isPresent, repairerAmong, backupsStoredOn, type Repair, repairNeeded } from '#core/backup/repair.ts';
 import { exemptMachine, isNewHolderEarly, knownHolders, wholeHolders } from '#core/backup/whole-backups.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId, type DataSetRecord } from '#model/backups.ts';
@@ -43,7 +43,7 @@ export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Pr
 /** Fetches the chunks that are missing locally from the backups that this machine holds. */
 export async function refillBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   let than: ChunkId | undefined;
-  for (const backup of backupsHeldBy(ctx.peer.state(), ctx.peer.self)) {
+  for (const backup of backupsStoredOn(ctx.peer.state(), ctx.peer.self)) {
     signal.throwIfAborted();
     await ctx.blobs
       .get({ ...backup, than }, signal)

@@ -48,9 +48,9 @@ export function createSetLocks(): SetLocks {
     const holders = kind === 'beside' ? guests : owners;
     const cancels = kind === 'soon' || kind === 'urgent';
     const blocker = (): Holder | undefined => holders.get(set) ?? (cancels ? guests.get(set) : undefined);
-    for (let held = blocker(); held !== undefined; held = blocker()) {
-      if (cancels) (aim !== undefined && held.aim === aim ? held.hurry : held.cancel).abort();
-      await held.done;
+    for (let blocking = blocker(); blocking !== undefined; blocking = blocker()) {
+      if (cancels) (aim !== undefined && blocking.aim === aim ? blocking.hurry : blocking.cancel).abort();
+      await blocking.done;
       signal.throwIfAborted();
     }
     const [cancel, hurry] = [new AbortController(), new AbortController()];

@@ -22,11 +22,11 @@ export function couldTakeOver(ctx: BackupContext, set: DataSetId): boolean {
   const { peer } = ctx;
   const state = peer.state();
   const owner = ownerOf(state, set);
-  const held = owner?.slot.state;
+  const slotState = owner?.slot.state;
   if (newestOf(ctx, set)?.holders.includes(peer.self) !== true) return false;
-  if (owner === undefined || held?.kind !== 'assigned' || held.node === peer.self) return false;
+  if (owner === undefined || slotState?.kind !== 'assigned' || slotState.node === peer.self) return false;
   if (owner.task.spec.replication !== undefined) return false;
-  const plan = successorsOf(ctx, held.node);
+  const plan = successorsOf(ctx, slotState.node);
   if (plan.successorOf(set) !== undefined && !plan.hasRoom(set, peer.self)) return false;
   return couldGoOn({ state, facts: peer.facts() }, owner.task, owner.slot, peer.self);
 }

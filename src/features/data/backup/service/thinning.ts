@@ -44,10 +44,10 @@ const needOf = ({ usedBytes, availableBytes }: ChunkUsage): Need => ({
   kinds: GIVE_WAY_ORDER,
 });
 
-/** The thinnable backups held here, by data set. The set whose backups added the most bytes comes first. */
+/** The thinnable backups stored here, by data set. The set whose backups added the most bytes comes first. */
 function historiesHere({ peer, clock }: Deps): History[] {
   const state = peer.state();
-  const histories = [...(state.heldData.get(peer.self) ?? [])].flatMap((id) => {
+  const histories = [...(state.dataSetsByHolder.get(peer.self) ?? [])].flatMap((id) => {
     const set = state.dataSets.get(id);
     const candidates = set === undefined ? [] : thinnable(set, ownerOf(state, id)?.task.spec.backup, clock.wall());
     const backups = candidates.filter(({ holders }) => holders.includes(peer.self));

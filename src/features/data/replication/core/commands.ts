@@ -33,8 +33,8 @@ export const SetSchema = Type.Unsafe<DataSetId>(Str(128));
 
 /** The machine that the slot is assigned to. */
 export function assignedTo(state: ClusterState, set: DataSetId): NodeId | undefined {
-  const held = ownerOf(state, set)?.slot.state;
-  return held?.kind === 'assigned' ? held.node : undefined;
+  const slotState = ownerOf(state, set)?.slot.state;
+  return slotState?.kind === 'assigned' ? slotState.node : undefined;
 }
 
 const changed = (set: DataSetId) => refused('stale', `the replicated volume of ${set} has changed meanwhile`);

@@ -59,8 +59,8 @@ export function replicationHealth(
   const { copies, minCopies } = policy;
   const set = dataSetOf(task.spec.name, slot);
   const volume = activeVolume(state, set);
-  const held = task.slots[slot]?.state;
-  const runsOn = held?.kind === 'assigned' && isAlive(held.node) ? held.node : null;
+  const slotState = task.slots[slot]?.state;
+  const runsOn = slotState?.kind === 'assigned' && isAlive(slotState.node) ? slotState.node : null;
   // A caller may have kept the status from before a failover.
   const status = runsOn !== null && runsOn === (volume?.primary ?? runsOn) ? sources.statuses.get(set) : undefined;
   const data = dataSetLocation(state, set);

@@ -15,7 +15,7 @@ const { pieceBytes, extentBytes } = GEOMETRY;
 export const PIECE_BLOCKS = pieceBytes / BLOCK_BYTES;
 const EXTENT_PIECES = extentBytes / pieceBytes;
 /** Limit on the good blocks that are kept in memory because the disk does not return them. */
-const MAX_HELD_BLOCKS = 4096;
+const MAX_CACHED_BLOCKS = 4096;
 
 const ZEROS = Buffer.alloc(pieceBytes);
 const scratch = Buffer.allocUnsafeSlow(pieceBytes);
@@ -44,7 +44,7 @@ export class CopyImage {
    * A mismatch there is an unflushed write, a lost checksum or damage, and only another copy can tell.
    */
   readonly #uncertain: Map<number, Set<number>>;
-  readonly #held = new Map<number, Buffer>();
+  readonly #cached = new Map<number, Buffer>();
 
   constructor(fd: number, tables: ChecksumTables, uncertain: readonly number[], onRead: (bytes: number) => void) {
     this.#fd = fd;
@@ -55,7 +55,7 @@ export class CopyImage {
 
   /** Whether the disk has failed to return a block after its repair. */
   get isFailing(): boolean {
-    return this.#held.size > 0;
+    return this.#cached.size > 0;
   }
 
   write({ offset, length, data, checksums, isPiece }: Write): void {
@@ -113,8 +113,8 @@ export class CopyImage {
     }
     this.#onRead(data.length);
     const damaged = [...new Set([...unreadable, ...this.#mismatches(data, first)])].filter((block) => {
-      const [held, expected] = [this.#held.get(block), this.#tables.get(block)];
-      if (held !== undefined && checksumOf(held) === expected) blockOf(data, block - first).set(held);
+      const [cached, expected] = [this.#cached.get(block), this.#tables.get(block)];
+      if (cached !== undefined && checksumOf(cached) === expected) blockOf(data, block - first).set(cached);
       else if (expected === UNKNOWN && !unreadable.includes(block)) this.#accept(data, first, [block]);
       else return true;
       return false;
@@ -177,9 +177,9 @@ export class CopyImage {
       } catch {
         // The block is served from memory until the task has left this disk.
       }
-      const [oldest] = this.#held.keys();
-      if (oldest !== undefined && this.#held.size >= MAX_HELD_BLOCKS) this.#held.delete(oldest);
-      this.#held.set(block, Buffer.from(good));
+      const [oldest] = this.#cached.keys();
+      if (oldest !== undefined && this.#cached.size >= MAX_CACHED_BLOCKS) this.#cached.delete(oldest);
+      this.#cached.set(block, Buffer.from(good));
     }
     return supplied.length > 0;
   }

@@ -25,8 +25,8 @@ export class FrameStream {
   #start = 0;
   #end = 0;
   #isPaused = false;
-  #held: Buffer[] = [];
-  #heldBytes = 0;
+  #buffered: Buffer[] = [];
+  #bufferedBytes = 0;
   readonly #unsent: Buffer[] = [];
   #timer: NodeJS.Timeout | undefined;
   #shrinking: NodeJS.Timeout | undefined;
@@ -98,27 +98,27 @@ export class FrameStream {
   /** Takes over the frame's memory. */
   send(frame: Buffer, mayWait = false): void {
     if (frame.length >= HOLD_BYTES) {
-      this.#sendHeld();
+      this.#sendBuffered();
       this.#write(frame);
       return;
     }
-    this.#held.push(frame);
-    this.#heldBytes += frame.length;
-    if (!mayWait || this.#heldBytes >= HOLD_BYTES) this.#sendHeld();
+    this.#buffered.push(frame);
+    this.#bufferedBytes += frame.length;
+    if (!mayWait || this.#bufferedBytes >= HOLD_BYTES) this.#sendBuffered();
     else
       this.#timer ??= setTimeout(() => {
         this.#timer = undefined;
-        this.#sendHeld();
+        this.#sendBuffered();
       }, HOLD_MS);
   }
 
-  #sendHeld(): void {
-    const [first, second] = this.#held;
+  #sendBuffered(): void {
+    const [first, second] = this.#buffered;
     if (first === undefined) return;
-    this.#write(second === undefined ? first : Buffer.concat(this.#held));
-    if (second !== undefined) for (const frame of this.#held) free(frame);
-    this.#held = [];
-    this.#heldBytes = 0;
+    this.#write(second === undefined ? first : Buffer.concat(this.#buffered));
+    if (second !== undefined) for (const frame of this.#buffered) free(frame);
+    this.#buffered = [];
+    this.#bufferedBytes = 0;
   }
 
   #write(bytes: Buffer): void {

@@ -140,8 +140,8 @@ export class Planner {
       // After a reboot it deserves another try, because it needs only what has changed.
       if (!view.isAlive(node) || now > (memory.avoidedUntil.get(node) ?? now)) memory.avoidedUntil.delete(node);
     }
-    const held = owner?.slot.state;
-    const move = held && 'move' in held ? held.move : undefined;
+    const slotState = owner?.slot.state;
+    const move = slotState && 'move' in slotState ? slotState.move : undefined;
     const resyncing = mounts.filter(
       (mount) =>
         mount.status.copies.some(({ state }) => state === 'resyncing') ||

@@ -105,14 +105,14 @@ function explainReplication(
 ): string[] {
   const { state, isAlive } = sources;
   const owner = groupOwner(state, task.spec) ?? task;
-  return owner.slots.flatMap(({ slot, state: held }) => {
+  return owner.slots.flatMap(({ slot, state: slotState }) => {
     const { replication: view } = replicationField(sources, owner, slot);
     if (view === undefined) return [];
     const set = dataSetOf(owner.spec.name, slot);
     const where = view.inSync.length === 0 ? '' : `, on ${view.inSync.join(', ')}`;
     const lines = [`${summarizeReplication(view)}${where}`, ...replicationProblems(view)];
     const holders = activeVolume(state, set)?.inSync.map((node) => peerName(state, node));
-    const needsMachine = owner.desired === 'running' && !(held.kind === 'assigned' && isAlive(held.node));
+    const needsMachine = owner.desired === 'running' && !(slotState.kind === 'assigned' && isAlive(slotState.node));
     const isBlocked = view.inSync.length === 0 || rejections.some(({ filter }) => filter === 'in-sync copy');
     if (holders !== undefined && needsMachine && isBlocked)
       lines.push(

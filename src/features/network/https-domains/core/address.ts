@@ -19,8 +19,8 @@ const TRY_MS = 5000;
 
 export function holderOf(state: ClusterState) {
   const task = taskNamed(state, ADDRESS_TASK);
-  const held = task?.spec.managed ? task.slots[0]?.state : undefined;
-  return task && held?.kind === 'assigned' ? { ...held, taskId: task.id } : undefined;
+  const slotState = task?.spec.managed ? task.slots[0]?.state : undefined;
+  return task && slotState?.kind === 'assigned' ? { ...slotState, taskId: task.id } : undefined;
 }
 
 export const moveAddress = defineCommand({

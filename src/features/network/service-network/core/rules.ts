@@ -215,11 +215,11 @@ function addPublishedPorts({ chains, sets }: Ruleset, { services, topology, ingr
     const local = all.filter((address) => contains(topology.subnet, address));
     // A local replica sees the client's address. Without any replica, the VIP refuses the connection.
     const targets = [local, all].find((list) => list.length > 0) ?? [vip];
-    const isHeld = spec.address !== undefined && floating.has(spec.address);
-    if (isHeld && isOnLan(spec)) floatingRules.push(`ip daddr ${spec.address} dnat to ${local[0] ?? vip}`);
+    const isClaimed = spec.address !== undefined && floating.has(spec.address);
+    if (isClaimed && isOnLan(spec)) floatingRules.push(`ip daddr ${spec.address} dnat to ${local[0] ?? vip}`);
     for (const port of spec.ports) {
       const { protocol, host, container } = port;
-      if (isHeld && !isOnLan(spec) && port.hostIp === undefined)
+      if (isClaimed && !isOnLan(spec) && port.hostIp === undefined)
         floatingRules.push(
           `ip daddr ${spec.address} ${protocol} dport ${host || container} dnat to ${local[0] ?? vip}:${container}`,
         );

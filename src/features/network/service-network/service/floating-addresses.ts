@@ -28,7 +28,7 @@ interface Assignment {
 export class FloatingAddresses {
   readonly #ctx: FeatureContext;
   readonly #onChange: () => void;
-  readonly #held = new Map<string, FloatingAddress>();
+  readonly #addresses = new Map<string, FloatingAddress>();
   /** The task that has, or last had, each address. `notBefore`: when an earlier owner's lease has ended. */
   readonly #owners = new Map<string, { task: TaskId | undefined; notBefore: number }>();
   /** By address. */
@@ -42,19 +42,19 @@ export class FloatingAddresses {
     this.#onChange = onChange;
     // A short lease has room for a lifetime of 2 s only just after a renewal.
     ctx.supervisor.onDeadlines(() => {
-      for (const held of this.#held.values()) held.renew();
+      for (const floating of this.#addresses.values()) floating.renew();
     });
   }
 
   /** With their devices. That of an inherited address is unknown for a moment. */
   claimed(): Map<string, string | undefined> {
     return new Map(
-      [...this.#held].filter(([, one]) => one.isClaimed).map(([address, { device }]) => [address, device]),
+      [...this.#addresses].filter(([, one]) => one.isClaimed).map(([address, { device }]) => [address, device]),
     );
   }
 
   problems(): string[] {
-    return [...this.#held.values()].flatMap(({ problem }) => problem ?? []);
+    return [...this.#addresses.values()].flatMap(({ problem }) => problem ?? []);
   }
 
   /** Resolves when unwanted addresses are gone. */
@@ -66,8 +66,8 @@ export class FloatingAddresses {
     this.#wanted = new Set(local.flatMap(({ spec }) => spec.address ?? []));
     // An inherited address that is no longer wanted is deleted below: under a restart lease it would last for long.
     for (const address of [...this.#wanted, ...this.#inherited]) {
-      if (this.#held.has(address)) continue;
-      const held = new FloatingAddress(address, this.#inherited.includes(address), {
+      if (this.#addresses.has(address)) continue;
+      const floating = new FloatingAddress(address, this.#inherited.includes(address), {
         now: () => clock.mono(),
         deadline: () => this.#deadline(address),
         notBefore: () => this.#assignments.get(address)?.notBefore ?? 0,
@@ -75,32 +75,32 @@ export class FloatingAddresses {
         wasFree: () => this.#takeProbe(address),
         onChange: this.#onChange,
       });
-      this.#held.set(address, held);
-      void held.sync();
+      this.#addresses.set(address, floating);
+      void floating.sync();
     }
     this.#inherited = [];
-    for (const [address, held] of this.#held) {
+    for (const [address, floating] of this.#addresses) {
       if (this.#wanted.has(address)) continue;
-      this.#held.delete(address);
-      held.stop();
-      await held.sync();
+      this.#addresses.delete(address);
+      floating.stop();
+      await floating.sync();
     }
   }
 
   /** Gives each address the lifetime that its lease has now. Throws if one may outlast its lease. */
   async applyDeadlines(services: readonly Service[]): Promise<void> {
     await this.sync(services);
-    await Promise.all([...this.#held.values()].map((held) => held.sync()));
-    const late = [...this.#held].find(([, held]) => held.outlastsLease());
+    await Promise.all([...this.#addresses.values()].map((floating) => floating.sync()));
+    const late = [...this.#addresses].find(([, floating]) => floating.outlastsLease());
     if (late) throw new Error(late[1].problem ?? `the address ${late[0]} outlasts its lease`);
   }
 
   announce(): void {
-    for (const held of this.#held.values()) held.announceSoon();
+    for (const floating of this.#addresses.values()) floating.announceSoon();
   }
 
   stop(): void {
-    for (const held of this.#held.values()) held.stop();
+    for (const floating of this.#addresses.values()) floating.stop();
   }
 
   /** Leases of different tasks do not exclude each other, so an address that changes owner rests for one lease. */
