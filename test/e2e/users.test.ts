@@ -110,6 +110,25 @@ it('blocks guesses from many addresses, but neither a signed-in device nor its a
 
 it('says what a phone needs, and gives a code no more than its issuer has', async () => {
   expect((await run('ui --qr')).stderr).toContain('ui --publish');
+  // A reverse proxy that ends TLS passes on the browser's headers.
+  const sent = {
+    host: '192.0.2.1:8443',
+    authorization: `Bearer ${(await signIn('guest')).token}`,
+    'content-type': 'application/json',
+  };
+  const createFrom = (origin: string) =>
+    new Promise((resolve, reject) =>
+      request(`${url()}/v1/sign-in-codes`, { method: 'POST', headers: { ...sent, origin } }, (answer) =>
+        resolve(json(answer)),
+      )
+        .on('error', reject)
+        .end('{}'),
+    );
+  expect(await createFrom(`https://${sent.host}`)).toMatchObject({
+    url: expect.stringContaining(`https://${sent.host}/#code=`),
+  });
+  expect(await createFrom(`http://${sent.host}`)).toMatchObject({ error: { code: 'refused' } });
+  expect(await createFrom('https://other.example')).toMatchObject({ error: { code: 'forbidden' } });
   expect((await run('ui --publish address')).stderr).toContain('address set');
   for (const bad of ['*.home.arpa', 'adress', '192.0.2.1'])
     expect((await run(`ui --publish ${bad}`)).stderr).toContain('a name such as');

@@ -1,15 +1,20 @@
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer, request, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { requireTool } from '#chaos/scenario/hosts/requirements.ts';
 import { until } from '#chaos/scenario/until.ts';
+import { scratch, selfSigned } from '#test/features/network/https-domains/certificate-fixtures.ts';
 import { appCode } from '#test/fixtures/authenticator.ts';
 import { launchBrowser, layoutProblems } from '#test/fixtures/browser.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
+import { freePort } from '#test/fixtures/free-port.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
+import { scanElement } from '#test/fixtures/qr-code.ts';
 
 // The page of one peer through reverse proxies, and signing in there. The tests build on each other.
 
@@ -41,9 +46,33 @@ async function startProxy(prefix: string, { replacesHost = false } = {}): Promis
   return `http://127.0.0.1:${(proxy.address() as AddressInfo).port}${prefix}`;
 }
 
+/** A real nginx that ends TLS, with the manual's configuration. */
+async function startNginx(): Promise<string> {
+  const [dir, port] = [scratch(), await freePort()];
+  const peerPort = readFileSync(join(cluster.dataDir(1), 'api.port'), 'utf8').trim();
+  const location = /```nginx\n(.*?)```/s.exec(readFileSync('docs/web.md', 'utf8'))?.[1]?.replace('7480', peerPort);
+  selfSigned('DNS:page.test', undefined, dir);
+  const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`);
+  writeFileSync(
+    join(dir, 'nginx.conf'),
+    `daemon off; master_process off; pid pid; events {}
+    http { access_log off; ${temporary.join(' ')}
+      server { listen 127.0.0.1:${port} ssl; ssl_certificate chain; ssl_certificate_key key; ${location} } }`,
+  );
+  const args = ['-p', dir, '-c', 'nginx.conf', '-e', 'stderr'];
+  const nginx = spawn(requireTool('nginx', 'nginx-light'), args, { stdio: 'inherit' });
+  const ended = once(nginx, 'exit');
+  onTestFinished(async () => void (await Promise.all([ended, nginx.kill()])));
+  await until('nginx listens', WAIT_MS, () => fetch(`http://127.0.0.1:${port}`).then(Boolean, () => false));
+  return `https://page.test:${port}/cluster/`;
+}
+
 describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a reverse proxy', () => {
   beforeAll(async () => {
-    [browser, cluster] = await Promise.all([launchBrowser(), TestCluster.start(1)]);
+    [browser, cluster] = await Promise.all([
+      launchBrowser(),
+      TestCluster.start(1, 0, { TASKORG_API_HOSTS: 'page.test' }),
+    ]);
     await until('version 13', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 13);
     await api('POST', '/users', { name: 'owner', role: 'admin', password: PASSWORD });
     page = await browser.newPage({ reducedMotion: 'reduce' });
@@ -70,6 +99,25 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page behind a re
     expect(await page.getByText('reverse proxy').count()).toBe(0);
     await page.getByRole('link', { name: 'Users and devices' }).click();
     await see('This device');
+  });
+
+  it.skipIf(lacks('program:nginx', 'program:openssl'))("signs a phone in behind the manual's nginx", async () => {
+    const url = await startNginx();
+    const [desktop, phone] = [
+      await browser.newPage({ ignoreHTTPSErrors: true }),
+      await browser.newPage({ ignoreHTTPSErrors: true }),
+    ];
+    onTestFinished(async () => void (await Promise.all([desktop.close(), phone.close()])));
+    await desktop.goto(`${url}#/users`);
+    await desktop.getByLabel('User name').fill('owner');
+    await desktop.getByLabel('Password').fill(PASSWORD);
+    await desktop.getByLabel('Password').press('Enter');
+    await desktop.getByRole('button', { name: 'Sign in a phone' }).click();
+    await expect.poll(() => desktop.locator('.toast').textContent()).toContain('Code created');
+    const link = await scanElement(desktop.getByLabel('QR code'));
+    expect(link).toContain(`${url}#code=`);
+    await phone.goto(link);
+    await phone.getByText('owner · admin').waitFor();
   });
 
   it('downloads below a path', async () => {

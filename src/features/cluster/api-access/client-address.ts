@@ -7,8 +7,9 @@ export const proxyConnections = new WeakSet<object>();
 export const clientAddress = ({ socket, headers, ip }: FastifyRequest): string =>
   String(proxyConnections.has(socket) ? headers['x-forwarded-for'] : ip).slice(0, 64);
 
-export const originOf = ({ socket, protocol, host }: FastifyRequest): string =>
-  `${proxyConnections.has(socket) ? 'https' : protocol}://${host}`;
+/** Behind the user's own reverse proxy, TLS ends there, and only the browser's Origin header shows that the page has it. */
+export const originOf = ({ socket, protocol, host, headers }: FastifyRequest): string =>
+  `${proxyConnections.has(socket) || headers.origin === `https://${host}` ? 'https' : protocol}://${host}`;
 
 // The first match counts: a User-Agent also names the products that it imitates.
 const BROWSERS = { Edge: /Edg/, Firefox: /Firefox|FxiOS/, Chrome: /Chrome|CriOS/, Safari: /Safari/ };

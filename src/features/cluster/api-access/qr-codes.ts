@@ -61,7 +61,7 @@ export function qrCodeRoute(app: Routes, api: ApiContext, credentials: Credentia
     const origins = [...all].filter((url) => url.startsWith('https:') && !isLoopbackUrl(url));
     if (origins.length === 0)
       throw new TaskOrgError('refused', 'the page has no address that a phone can reach', {
-        hint: 'on a machine, run task-org ui --publish DOMAIN, or task-org ui --publish address',
+        hint: 'on a machine, run task-org ui --publish DOMAIN, or task-org ui --publish address; behind your own proxy, open the page with https:// and make the code there',
       });
     const link = credentials.createLink({ ...principal, stay }, role, USER_LIMITS.qrCodeMs);
     const code = `${link.code}.${tagOf(api.driver.peer.self)}`;
