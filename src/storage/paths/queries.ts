@@ -2,6 +2,7 @@ import type { ChunkId } from '#model/backups.ts';
 import { isBelow, noSuchPath, partOf } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { printable } from '#model/file-names.ts';
+import type { NameTest } from '#model/name-patterns.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
 import type { FileRows } from '../snapshots/comparing.ts';
 import { LoadedChunks, type Piece, piecesOf } from '../snapshots/index-reader.ts';
@@ -23,27 +24,25 @@ export async function lookUp(snapshot: SnapshotReader, path: string): Promise<Tr
   return file && { ...treeEntry(part.name, file.entry), xattrs: xattrsOf(file.entry) };
 }
 
-const folded = (text: string): string => text.normalize('NFC').toLowerCase();
-
-/** A folder's entries after the path `after`. With `search`, those at any depth whose names contain it. */
+/** A folder's entries after the path `after`. With `isWanted`, those at any depth whose names it accepts. */
 export async function* entries(
   snapshot: SnapshotReader,
   path: string,
   after = path,
-  search = '',
+  isWanted?: NameTest,
 ): AsyncGenerator<TreeEntry> {
   const part = await snapshot.part(path);
-  const [top, text] = [pathIn(part.name, path), folded(search)];
+  const top = pathIn(part.name, path);
   let last = pathIn(part.name, after);
   for (let from: string | undefined = `${keyOf(last)}\0`; from !== undefined; ) {
     const range = part.range(from, endOf(top));
     let skipped = 0;
     from = undefined;
     for await (const { entry } of range)
-      if (text ? folded(printable(entry.name)).includes(text) : entry.directory === top) {
+      if (isWanted ? isWanted(printable(entry.name)) : entry.directory === top) {
         [last, skipped] = [entry.path, 0];
         if (entry.kind !== 'whiteout') yield treeEntry(part.name, entry);
-      } else if (!text && ++skipped > SKIP_ROWS && isBelow(entry.path, last)) {
+      } else if (!isWanted && ++skipped > SKIP_ROWS && isBelow(entry.path, last)) {
         from = endOf(last);
         break;
       }

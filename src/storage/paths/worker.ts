@@ -3,6 +3,7 @@ import { type packError, unpackError } from '#adapters/worker/messages.ts';
 import { Moved, serve } from '#adapters/worker/serve.ts';
 import { PendingRequests } from '#driver/pending-requests.ts';
 import type { ChunkId } from '#model/backups.ts';
+import { containing, matching } from '#model/name-patterns.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
@@ -31,6 +32,7 @@ export interface SnapshotRef {
 export interface Query extends Pick<Scope, 'exact'>, Paging {
   readonly path: string;
   readonly search?: string | undefined;
+  readonly match?: string | undefined;
   readonly deletes?: boolean | undefined;
   readonly live?: LivePart;
   /** For `deleted`. */
@@ -98,10 +100,11 @@ const methods = {
   parts: reading(async (_call, one) => (await one.root()).parts.map(({ name }) => name)),
   survey: reading(({ path }, one) => surveyPart(one, path)),
   lookUp: reading(({ path }, one) => lookUp(one, path)),
-  entries: reading(async ({ path, search, ...paging }, one) => {
-    if (!paging.sort) return await pageOf(entries(one, path, paging.after, search), paging.limit);
+  entries: reading(async ({ path, search, match, ...paging }, one) => {
+    const isWanted = match ? matching(match) : search ? containing(search) : undefined;
+    if (!paging.sort) return await pageOf(entries(one, path, paging.after, isWanted), paging.limit);
     const page = sortedPage<TreeEntry>(paging);
-    for await (const entry of entries(one, path, path, search)) page.add(entry);
+    for await (const entry of entries(one, path, path, isWanted)) page.add(entry);
     return page.result();
   }),
   differences: reading(({ path, after, limit }, older, newer) => pageOf(differences(older, newer, path, after), limit)),

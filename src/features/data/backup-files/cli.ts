@@ -13,7 +13,7 @@ import { type Differences, type Entries, type FileView, type MountPoint, PAGE_RO
 export { restorePath } from './cli/restore.ts';
 
 async function listPath({ get }: Place, path: string, points: readonly MountPoint[], flags: Flags): Promise<void> {
-  const { backup, versions, deleted, compare, search, offsite, format } = flags;
+  const { backup, versions, deleted, compare, search, match, offsite, format } = flags;
   const show = (row: FileView, ...before: string[]): void =>
     print(format === 'json' ? JSON.stringify(row) : escapeLine([...before, describeFile(row, points)].join('  ')));
   if (versions || deleted) {
@@ -33,8 +33,8 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
   do {
     const paging = { path, after, limit: PAGE_ROWS.most };
     if (compare === undefined) {
-      const { entry, items, next } = await get<Entries>('entries', { ...paging, backup, search });
-      for (const one of entry && entry.kind !== 'directory' && !search ? [entry] : items) show(one);
+      const { entry, items, next } = await get<Entries>('entries', { ...paging, backup, search, match });
+      for (const one of entry && entry.kind !== 'directory' && !search && !match ? [entry] : items) show(one);
       after = next;
     } else {
       const { items, next } = await get<Differences>('differences', { ...paging, from: compare, to: backup });
@@ -46,7 +46,8 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
 
 export async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
   const place = placeOf(client, text);
-  const { offsite, at, versions, deleted, search, compare, format } = flags;
+  const { offsite, at, versions, deleted, compare, format } = flags;
+  const search = flags.match || flags.search;
   const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);
   const { items, mounts, mountPoints } = await volumesIn(place, backup);
   const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup });
@@ -81,12 +82,18 @@ const verb = (command: Command, description: string): Command =>
     .option('--offsite', 'use an off-site snapshot; a search for versions then includes all of them');
 
 export function fileCommands(volume: Command): void {
-  const inAll = ['backup', 'at', 'search', 'compare'];
+  const inAll = ['backup', 'at', 'search', 'match', 'compare'];
   const files = verb(
     volume.command('files <task:path>'),
     "list a folder of a task's data or of a backup; without :PATH, its volumes",
   )
     .option('--search <text>', 'names that contain this, at any depth')
+    .addOption(
+      new Option('--match <pattern>', 'like --search, but ignores accents and knows * and ?').conflicts([
+        'search',
+        'compare',
+      ]),
+    )
     .addOption(new Option('--compare <id>', 'what has changed since that backup, at any depth').conflicts('search'))
     .addOption(new Option('--deleted', 'what only earlier backups have, at any depth').conflicts(inAll))
     .addOption(new Option('--versions', "the path's versions in all backups").conflicts([...inAll, 'deleted']))

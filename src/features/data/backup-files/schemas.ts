@@ -41,6 +41,12 @@ export const EntriesQuery = Closed({
   path: Type.Optional(Path),
   backup: OrNewest,
   search: Type.Optional(Text('list the entries at any depth whose names contain this, in either case')),
+  match: Type.Optional(
+    Type.String({
+      maxLength: 255,
+      description: 'replaces search: also ignores accents, and finds the whole names that fit a pattern with * or ?',
+    }),
+  ),
   ...SORTING,
   ...PAGING,
 });

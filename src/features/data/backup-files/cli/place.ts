@@ -20,6 +20,7 @@ export interface Flags {
   /** With `offsite`: only this target. */
   readonly from?: string;
   readonly search?: string;
+  readonly match?: string;
   readonly compare?: string;
   readonly versions?: true;
   readonly deleted?: true;
