@@ -18,9 +18,11 @@ import { awaitData } from '../state/restored-data.ts';
 import { Store } from '../state/store.ts';
 import { PICTURE_BYTES } from '../state/thumbnails.ts';
 import { Action } from './forms.tsx';
-import { Loaded, Notice } from './layout.tsx';
+import { Empty, Loaded, Notice } from './layout.tsx';
 
-const PREVIEW_PIXELS = 960;
+/** The widest view, on a screen with two pixels to the point. */
+const PREVIEW_PIXELS = 3000;
+const UNREADABLE = 'the picture is damaged, or this browser does not know its format.';
 
 /** Counts this page's changes to the data, after which listings are read again. */
 export const dataChanges = new Store(0);
@@ -55,26 +57,37 @@ export const DownloadFile = (chosen: Chosen) => (
   />
 );
 
-/** Draws a picture's pixels, so that nothing in the file can run. Other files show nothing. */
+/** Draws a picture's pixels, so that nothing in the file can run, or says why it cannot. Other files show nothing. */
 export function Preview(chosen: Chosen) {
   const canvas = useRef<HTMLCanvasElement>(null);
-  const [shown, setShown] = useState('');
+  const [outcome, setOutcome] = useState<{ path: string; problem?: string }>();
   const { file } = chosen;
-  const path = isPicture(file) && file.sizeBytes <= PICTURE_BYTES ? `${contentPath(chosen)}#${file.modifiedAt}` : '';
+  const path = isPicture(file) ? `${contentPath(chosen)}#${file.modifiedAt}` : '';
   useEffect(() => {
     const stop = new AbortController();
     const draw = async (): Promise<void> => {
-      const picture = await createImageBitmap(await (await request('GET', path, undefined, stop.signal)).blob());
-      if (!canvas.current || stop.signal.aborted) return;
-      const scale = Math.min(1, PREVIEW_PIXELS / Math.max(picture.width, picture.height));
-      const size = { width: picture.width * scale, height: picture.height * scale };
-      Object.assign(canvas.current, size).getContext('2d')?.drawImage(picture, 0, 0, size.width, size.height);
-      setShown(path);
+      if (file.sizeBytes > PICTURE_BYTES) throw new Error(`the picture is larger than ${bytes(PICTURE_BYTES)}.`);
+      const content = await (await request('GET', path, undefined, stop.signal)).blob();
+      const picture = await createImageBitmap(content).catch(() => Promise.reject(new Error(UNREADABLE)));
+      if (canvas.current && !stop.signal.aborted) {
+        const scale = Math.min(1, PREVIEW_PIXELS / Math.max(picture.width, picture.height));
+        const size = { width: picture.width * scale, height: picture.height * scale };
+        Object.assign(canvas.current, size).getContext('2d')?.drawImage(picture, 0, 0, size.width, size.height);
+        setOutcome({ path });
+      }
+      picture.close();
     };
-    if (path) draw().catch(() => {});
+    if (path) draw().catch(({ message }: Error) => stop.signal.aborted || setOutcome({ path, problem: message }));
     return () => stop.abort();
   }, [path]);
-  return <canvas ref={canvas} class="preview" role="img" aria-label={chosen.name} hidden={!path || shown !== path} />;
+  if (!path) return null;
+  const note = outcome?.path === path ? outcome.problem && `No preview: ${outcome.problem}` : 'Loading…';
+  return (
+    <>
+      <canvas ref={canvas} class="preview" role="img" aria-label={chosen.name} hidden={Boolean(note)} />
+      {note && <Empty>{note}</Empty>}
+    </>
+  );
 }
 
 const restore = (set: string, body: object) => call<RestorePlan>('POST', v1`/volumes/${set}/restore-files`, body);
