@@ -24,18 +24,39 @@ export interface Row extends Chosen {
 /** It lasts across the pages, folders and backups of a data set, and has one version of each path. */
 const selection = new Store<readonly Chosen[]>([]);
 
-function Tick({ rows, label, children, ...props }: Children & { rows: readonly Row[]; label: string; class?: string }) {
+/** The path that was ticked last, at which a range starts. */
+let rangeStart: string | undefined;
+
+interface TickProps extends Children {
+  rows: readonly Row[];
+  /** The list of a single row, in which Shift selects a range. */
+  among?: readonly Row[];
+  label: string;
+  class?: string;
+}
+
+function Tick({ rows, among = [], label, children, ...props }: TickProps) {
   const selected = useStore(selection);
   const isChecked = rows.every((row) =>
     selected.some((one) => one.file.path === row.file.path && one.backup === row.backup),
   );
-  const toggle = (): void => {
-    const others = selected.filter((one) => !rows.some(({ file }) => file.path === one.file.path));
-    selection.set(isChecked ? others : [...others, ...rows]);
+  const toggle = ({ shiftKey }: MouseEvent): void => {
+    const own = among.indexOf(rows[0] as Row);
+    const start = shiftKey && selected.length > 0 ? among.findIndex(({ file }) => file.path === rangeStart) : -1;
+    const range = start < 0 ? rows : among.slice(Math.min(start, own), Math.max(start, own) + 1);
+    const others = selected.filter((one) => !range.some(({ file }) => file.path === one.file.path));
+    selection.set(isChecked ? others : [...others, ...range.filter(({ isSelectable }) => isSelectable)]);
+    rangeStart = among[own]?.file.path;
+  };
+  // With Shift, a browser would select text, and may not pass the click from the label to its box.
+  const onLabel = (event: MouseEvent): void => {
+    if (!event.shiftKey || event.target instanceof HTMLInputElement) return;
+    event.preventDefault();
+    if (event.type === 'click') toggle(event);
   };
   return (
-    <label {...props}>
-      <input type="checkbox" aria-label={label} checked={isChecked} onChange={toggle} /> {children}
+    <label {...props} onMouseDown={onLabel} onClickCapture={onLabel}>
+      <input type="checkbox" aria-label={label} checked={isChecked} onClick={toggle} /> {children}
     </label>
   );
 }
@@ -103,7 +124,7 @@ function Thumbnail({ row }: { row: Row }) {
 }
 
 /** The icon or thumbnail selects an entry that can be selected. Any other tile is all link. */
-export function FileRow({ row, link, isTile }: { row: Row; link: string; isTile: boolean }) {
+export function FileRow({ row, among, link, isTile }: { row: Row; among: Row[]; link: string; isTile: boolean }) {
   const { file, name, note, actions, isSelectable } = row;
   const kind = isPicture(file) ? 'picture' : file.kind;
   const face = (
@@ -120,7 +141,7 @@ export function FileRow({ row, link, isTile }: { row: Row; link: string; isTile:
   return (
     <li>
       {isSelectable ? (
-        <Tick class={`file-icon ${kind}`} rows={[row]} label={`Select ${name}`}>
+        <Tick class={`file-icon ${kind}`} rows={[row]} among={among} label={`Select ${name}`}>
           {face}
         </Tick>
       ) : (

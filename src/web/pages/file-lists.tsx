@@ -1,4 +1,4 @@
-import { useMemo } from 'preact/hooks';
+import { useEffect, useMemo } from 'preact/hooks';
 import { queryString } from '#client/query-string.ts';
 import type {
   Difference,
@@ -14,7 +14,8 @@ import { DownloadFile, dataChanges, describeFile, isPicture, RestoreFiles } from
 import { FileRow, type Row, SelectAll } from '../components/file-rows.tsx';
 import { Empty, Loaded, Notice } from '../components/layout.tsx';
 import { backupTime } from '../format.ts';
-import { call, v1 } from '../state/api.ts';
+import { ApiError, call, v1 } from '../state/api.ts';
+import { useListPosition } from '../state/list-position.ts';
 import { type Query, useQuery } from '../state/query.ts';
 import { href, route, useParam } from '../state/router.ts';
 import { useStore } from '../state/store.ts';
@@ -23,6 +24,7 @@ const PAGE_ROWS = '500';
 /** A list opens as thumbnails if it has this many pictures, and they are at least half of its files. */
 const MANY_PICTURES = 4;
 const COLUMNS = { name: 'Name', size: 'Size', modified: 'Modified' };
+const DELETED_COLUMNS = { ...COLUMNS, deleted: 'Last backed up' };
 
 /** A folder or file in one snapshot. `backup` is empty for the present data. */
 export interface Place {
@@ -32,20 +34,39 @@ export interface Place {
   backup: string;
 }
 
+/** One page of Contents or Deleted, as parameters of the URL. An entry that is opened from it has them in its parameter `list`. */
+export type List = Record<'path' | 'backup' | 'view' | 'q' | 'sort' | 'after', string>;
+
 const given = (values: Record<string, string>): string =>
   queryString(Object.fromEntries(Object.entries(values).filter(([, value]) => value !== '')));
 
 /** A link to this view with other parameters, from the first page on. */
 export const linkTo = (changed: Record<string, string>): string =>
-  href(...route.value.parts) + given({ ...Object.fromEntries(route.value.query), after: '', ...changed });
+  href(...route.value.parts) +
+  given({ ...Object.fromEntries(route.value.query), after: '', at: '', list: '', ...changed });
+
+export const linkToEntry = ({ file, backup }: Pick<Row, 'file' | 'backup'>, list?: List): string =>
+  linkTo({ path: file.path, backup, view: '', q: '', list: given(list ?? {}).slice(1) });
+
+/** The list from which the shown entry was opened, or else the first page of its folder. */
+export function openedFrom({ path, backup }: Place): List {
+  const { query } = route.value;
+  const own = { path: path.replace(/\/[^/]*$/, ''), backup, sort: query.get('sort') ?? '' };
+  const stated = Object.fromEntries(new URLSearchParams(query.get('list') ?? own));
+  return { path: '', backup: '', view: '', q: '', sort: '', after: '', ...stated };
+}
+
+/** After a failover an older peer may answer, which refuses `match`. */
+const read = <T,>(path: string, signal: AbortSignal): Promise<T> =>
+  call<T>('GET', path, undefined, signal).catch((error: unknown) => {
+    if (!(error instanceof ApiError && error.view.code === 'invalid_input' && path.includes('&match='))) throw error;
+    return read<T>(path.replace('&match=', '&search='), signal);
+  });
 
 /** A snapshot never changes, so it is read again only after this page has changed the data. */
 export function useFiles<T>(set: string, what: string, query: Record<string, string>): Query<T> {
   const changes = useStore(dataChanges);
-  const load = useMemo(
-    () => (path: string, signal: AbortSignal) => call<T>('GET', `${path}#${changes}`, undefined, signal),
-    [changes],
-  );
+  const load = useMemo(() => (path: string, signal: AbortSignal) => read<T>(`${path}#${changes}`, signal), [changes]);
   return useQuery(v1`/volumes/${set}/${what}` + given(query), { everyMs: Number.POSITIVE_INFINITY, load });
 }
 
@@ -59,16 +80,31 @@ const nameIn = ({ path, name }: Place, file: FileView): string => file.path.slic
 
 type Columns = Readonly<Record<string, string>>;
 
-/** The order in the URL, as fields of a query, if this view has that column. */
-function useOrder(columns: Columns) {
-  const [wanted] = useParam('sort');
+/** The parameter `sort` as fields of a query, if the view has that column. */
+function orderOf(wanted: string, columns: Columns): { sort: string; descending: string } {
   const sort = wanted.replace(/^-/, '');
   if (!Object.hasOwn(columns, sort)) return { sort: columns.deleted ? 'deleted' : 'name', descending: '' };
   return { sort, descending: sort === wanted ? '' : 'true' };
 }
 
+/** The route and the query that read a list. */
+function requestFor({ path, backup, view, q, sort, after }: List): [what: string, query: Record<string, string>] {
+  const paging = { path, after, limit: PAGE_ROWS };
+  return view === 'deleted'
+    ? [view, { ...paging, ...orderOf(sort, DELETED_COLUMNS), offsite: route.value.query.get('offsite') ?? '' }]
+    : ['entries', { ...paging, ...orderOf(sort, COLUMNS), backup, match: q.trim() }];
+}
+
+/** A deleted entry names a backup that has it. */
+type ListPage = { items: (FileView & { backup?: string })[]; next?: string };
+
+export function readList(set: string, list: List, signal: AbortSignal): Promise<ListPage> {
+  const [what, query] = requestFor(list);
+  return read(v1`/volumes/${set}/${what}` + given(query), signal);
+}
+
 function Headings({ columns }: { columns: Columns }) {
-  const { sort, descending } = useOrder(columns);
+  const { sort, descending } = orderOf(useParam('sort')[0], columns);
   // Deletions are sorted by their age, so their times run the other way.
   const arrow = Boolean(descending) === (sort === 'deleted') ? '↑' : '↓';
   const sortBy = (key: string): void =>
@@ -88,14 +124,20 @@ interface RowsProps {
   rows: Row[];
   page?: { next?: string; total?: number; warnings?: string[] };
   empty: string;
-  /** The headings by sort key. Only a list that has them can be sorted, or shown as thumbnails. */
-  columns?: Columns | undefined;
+  /** Only with this can the rows be sorted, or shown as thumbnails. */
+  list?: List | undefined;
 }
 
-export function Rows({ rows, page: { next, total = 0, warnings = [] } = {}, empty, columns }: RowsProps) {
+export function Rows({ rows, page: { next, total = 0, warnings = [] } = {}, empty, list }: RowsProps) {
   const [layout, setLayout] = useParam('layout');
+  const [at] = useParam('at');
+  const paths = list ? rows.map(({ file }) => file.path) : [];
+  const items = useListPosition(paths);
+  const isOnLaterPage = next !== undefined && at !== '' && !paths.includes(at);
+  useEffect(() => void (isOnLaterPage && location.replace(linkTo({ after: next, at }))), [isOnLaterPage]);
+  if (isOnLaterPage) return <Empty>Loading…</Empty>;
   const files = rows.filter(({ file }) => file.kind === 'file');
-  const pictures = columns ? files.filter(({ file }) => isPicture(file)).length : 0;
+  const pictures = list ? files.filter(({ file }) => isPicture(file)).length : 0;
   const isGrid = pictures > 0 && (layout ? layout === 'grid' : pictures >= Math.max(MANY_PICTURES, files.length / 2));
   return (
     <>
@@ -118,12 +160,17 @@ export function Rows({ rows, page: { next, total = 0, warnings = [] } = {}, empt
               </small>
             )}
           </div>
-          {columns && <Headings columns={columns} />}
-          <ul>
-            {rows.map((row) => {
-              const link = linkTo({ path: row.file.path, backup: row.backup, view: '', q: '' });
-              return <FileRow key={row.file.path + row.backup} row={row} link={link} isTile={isGrid} />;
-            })}
+          {list && <Headings columns={list.view ? DELETED_COLUMNS : COLUMNS} />}
+          <ul ref={items}>
+            {rows.map((row) => (
+              <FileRow
+                key={row.file.path + row.backup}
+                row={row}
+                among={rows}
+                link={linkToEntry(row, list)}
+                isTile={isGrid}
+              />
+            ))}
           </ul>
         </div>
       )}
@@ -142,10 +189,14 @@ function useAfter({ path }: Place): string {
   return after.startsWith(`${path}/`) ? after : '';
 }
 
+function useShownList(place: Place, view: '' | 'deleted'): List {
+  const [[q], [sort]] = [useParam('q'), useParam('sort')];
+  return { path: place.path, backup: place.backup, view, q, sort, after: useAfter(place) };
+}
+
 export function Contents(place: Place) {
-  const { set, path, backup } = place;
-  const [search] = useParam('q');
-  const paging = { ...useOrder(COLUMNS), after: useAfter(place), limit: PAGE_ROWS };
+  const { set, backup } = place;
+  const list = useShownList(place, '');
   const rowOf = (file: FileView): Row => ({
     set,
     file,
@@ -153,10 +204,10 @@ export function Contents(place: Place) {
     backup,
     isSelectable: backup !== '',
   });
-  const empty = search ? 'No name matches.' : 'This folder is empty.';
+  const empty = list.q ? 'No name matches.' : 'This folder is empty.';
   return (
-    <Loaded query={useFiles<Entries>(set, 'entries', { path, backup, search: search.trim(), ...paging })}>
-      {(page) => <Rows page={page} rows={page.items.map(rowOf)} columns={COLUMNS} empty={empty} />}
+    <Loaded query={useFiles<Entries>(set, ...requestFor(list))}>
+      {(page) => <Rows page={page} rows={page.items.map(rowOf)} list={list} empty={empty} />}
     </Loaded>
   );
 }
@@ -177,8 +228,7 @@ export function History({ what, ...place }: Place & { what: 'versions' | 'delete
   const { set, path } = place;
   const [offsite] = useParam('offsite');
   const isDeleted = what === 'deleted';
-  const columns = { ...COLUMNS, deleted: 'Last backed up' };
-  const paging = { ...useOrder(columns), after: useAfter(place), limit: PAGE_ROWS };
+  const list = useShownList(place, 'deleted');
   function rowOf(file: Version): Row {
     const { newest, id: latest } = file.lastSeen;
     const name = nameIn(place, file);
@@ -198,10 +248,8 @@ export function History({ what, ...place }: Place & { what: 'versions' | 'delete
   }
   const empty = isDeleted ? 'No backup has anything that is missing here now.' : 'No backup has it.';
   return (
-    <Loaded query={useFiles<Versions>(set, what, { path, offsite, ...(isDeleted && paging) })}>
-      {(page) => (
-        <Rows page={page} rows={page.items.map(rowOf)} columns={isDeleted ? columns : undefined} empty={empty} />
-      )}
+    <Loaded query={useFiles<Versions>(set, what, isDeleted ? requestFor(list)[1] : { path, offsite })}>
+      {(page) => <Rows page={page} rows={page.items.map(rowOf)} list={isDeleted ? list : undefined} empty={empty} />}
     </Loaded>
   );
 }

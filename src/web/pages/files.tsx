@@ -1,28 +1,33 @@
 import { Fragment } from 'preact';
-import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Entries, Snapshots, SnapshotView } from '#features/data/backup-files/schemas.ts';
-import { nestedIn } from '#features/data/backup-files/text.ts';
+import { hasPictureName, nestedIn } from '#features/data/backup-files/text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { BackupActions } from '../components/backup-actions.tsx';
-import {
-  DownloadFile,
-  describeFile,
-  isPicture,
-  noteChange,
-  Preview,
-  RestoreFiles,
-} from '../components/file-actions.tsx';
+import { DownloadFile, describeFile, isPicture, noteChange, RestoreFiles } from '../components/file-actions.tsx';
 import { Selection } from '../components/file-rows.tsx';
 import { Choice, Search } from '../components/forms.tsx';
 import { Card, ErrorNotice, Heading, Loaded, Notice } from '../components/layout.tsx';
 import { NeedsRole } from '../components/needs-role.tsx';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
+import { lastShown } from '../state/list-position.ts';
 import { useList } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
 import { can } from '../state/session.ts';
 import '../styles/files.css';
-import { Changes, Contents, describeSnapshot, History, linkTo, type Place, Rows, useFiles } from './file-lists.tsx';
+import {
+  Changes,
+  Contents,
+  describeSnapshot,
+  History,
+  linkTo,
+  openedFrom,
+  type Place,
+  Rows,
+  useFiles,
+} from './file-lists.tsx';
+import { Picture } from './file-picture.tsx';
 import { TextPreview } from './file-text.tsx';
 
 const VIEWS = { '': 'Contents', deleted: 'Deleted', changes: 'Changes', versions: 'Versions' };
@@ -92,6 +97,7 @@ function Folder({ top, all, ...place }: Place & { top: Entries; all: SnapshotVie
   const [from] = useParam('from');
   const [search, setSearch] = useParam('q');
   const [, setAfter] = useParam('after');
+  const [, setAt] = useParam('at');
   const { snapshot: shown, mounts } = top;
   const others = all.filter(({ id, newest }) => (shown.newest ? !newest : id !== shown.id));
   const other = others.find(({ id }) => id === from) ?? others[0] ?? shown;
@@ -113,7 +119,7 @@ function Folder({ top, all, ...place }: Place & { top: Entries; all: SnapshotVie
         ))}
       </nav>
       {view === '' && (
-        <Search label="Search names" value={search} onChange={(text) => [setAfter(''), setSearch(text)]} />
+        <Search label="Search names" value={search} onChange={(text) => [setAfter(''), setAt(''), setSearch(text)]} />
       )}
       {view === 'changes' && <SnapshotChoice label="Compared with" param="from" all={others} chosen={other} />}
       {nestedIn(place.path, top.mountPoints).map(({ at, path }) => (
@@ -147,37 +153,56 @@ function Location({ set, top, all }: { set: string; top: Entries; all: SnapshotV
   const [path] = useParam('path');
   const [backup] = useParam('backup');
   const [after] = useParam('after');
+  const [view] = useParam('view');
   const { data, error } = useFiles<Entries>(set, 'entries', { path, backup, limit: '1' });
   const trail = trailOf(path, top.mounts);
   const place = { set, path, backup, name: trail.at(-1)?.name ?? '' };
   const chosen = data?.entry &&
     !error && { ...place, name: place.name.replace(/.*\//, '') || 'files', file: data.entry };
-  useLayoutEffect(() => void (path + after && scrollTo(0, 0)), [path, after]);
+  // This holds while the entry loads too, so that the view stays in place from one picture to the next.
+  const showsPicture = chosen ? isPicture(chosen.file) : !error && hasPictureName(path);
+  const head = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    if (showsPicture) head.current?.scrollIntoView();
+    else if (path + after) scrollTo(0, 0);
+    return () => void Object.assign(lastShown, { path });
+  }, [path, after, showsPicture]);
+  const list = openedFrom(place);
+  /** A folder opens at the entry that leads here. If this entry was opened from a page of it, the search starts on that page. */
+  function linkUp(folder: string, at = ''): string {
+    if (folder === '' || at === '' || view || error) return linkTo({ path: folder, q: '' });
+    const isSameList = list.path === folder && !list.view && !list.q && list.backup === backup;
+    return linkTo({ path: folder, q: '', at, ...(isSameList && { after: list.after, sort: list.sort }) });
+  }
   return (
     <>
-      <nav class="trail" aria-label="Path">
-        {[{ path: '', name: 'Volumes' }, ...trail].map((one) => (
-          <a key={one.path} href={linkTo({ path: one.path, q: '' })}>
-            <bdi>{one.name}</bdi>
-          </a>
-        ))}
-      </nav>
-      <ErrorNotice error={error} />
-      {chosen && (
-        <div class="chips file-summary">
-          <DownloadFile {...chosen} />
-          {!top.snapshot.newest && (
-            <RestoreFiles all={[chosen]} label={chosen.file.kind === 'directory' ? 'Put back folder' : 'Put back'} />
-          )}
-          <small>
-            {describeFile(chosen.file)} · owner {chosen.file.uid}:{chosen.file.gid} · mode{' '}
-            {chosen.file.mode.toString(8)}
-          </small>
-        </div>
-      )}
+      <div ref={head} class={showsPicture ? 'file-head with-picture' : 'file-head'}>
+        <nav class="trail" aria-label="Path">
+          {[{ path: '', name: 'Volumes' }, ...trail].map((one, i) => (
+            <a key={one.path} href={linkUp(one.path, trail[i]?.path)}>
+              <bdi>{one.name}</bdi>
+            </a>
+          ))}
+        </nav>
+        <ErrorNotice error={error} />
+        {showsPicture && (
+          <Picture key={JSON.stringify([set, { ...list, after: '' }])} place={place} chosen={chosen || undefined} />
+        )}
+        {chosen && (
+          <div class="chips file-summary">
+            <DownloadFile {...chosen} />
+            {!top.snapshot.newest && (
+              <RestoreFiles all={[chosen]} label={chosen.file.kind === 'directory' ? 'Put back folder' : 'Put back'} />
+            )}
+            <small>
+              {describeFile(chosen.file)} · owner {chosen.file.uid}:{chosen.file.gid} · mode{' '}
+              {chosen.file.mode.toString(8)}
+            </small>
+          </div>
+        )}
+      </div>
       {error || (chosen && chosen.file.kind !== 'directory') ? (
         <>
-          {chosen && <Preview {...chosen} />}
           {chosen && chosen.file.kind === 'file' && !isPicture(chosen.file) && (
             <TextPreview key={path + backup} chosen={chosen} shown={top.snapshot} />
           )}

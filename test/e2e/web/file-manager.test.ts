@@ -56,6 +56,12 @@ const tick = (name: string) => page.getByLabel(`Select ${name}`, { exact: true }
 const names = () => page.locator('main li a').allTextContents();
 const read = (path: string) => fs.readFileSync(join(data, path), 'utf8');
 
+const link = (name: string) => page.locator('main').getByRole('link', { name, exact: true });
+const seePicture = (name: string) => page.getByRole('img', { name, exact: true }).waitFor();
+const topOf = async (name: string) => (await link(name).and(page.locator('li a')).boundingBox())?.y ?? -1;
+const untilOnScreen = (name: string) =>
+  expect.poll(() => topOf(name), WAIT).toSatisfy((top: number) => top >= 0 && top < (page.viewportSize()?.height ?? 0));
+
 async function tiles(): Promise<[string, number][]> {
   let found: [string, number][] = [];
   await expect.poll(async () => (found = await page.evaluate(READ_TILES)), WAIT).toBeTruthy();
@@ -262,6 +268,127 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     await page.locator('dialog').waitFor({ state: 'detached' });
     await see('2 selected');
     await press('Select none');
+  });
+
+  describe('a folder of several pages', () => {
+    let backup: string;
+    beforeAll(async () => {
+      const photo = await drawPhoto(page, 160, 'skyblue', 'red');
+      for (let i = 1; i <= 1100; i++) write(`long/${i}.jpg`, photo);
+      write('long/500.txt', 'no picture');
+      write('long/Été/Crème.HEIC', 'unknown format');
+      write('long/Été/huge.jpg', photo, 33 << 20);
+      const large = await drawPhoto(page, 4000, 'gold', 'red');
+      write('long/Été/wide.jpg', large);
+      write('long/Été/tall.jpg', withExif(large, photo, 6));
+      backup = await backUp();
+      fs.rmSync(join(data, 'long'), { recursive: true });
+      write('long/kept', '');
+      await backUp();
+    });
+
+    it.each([
+      ['a later page', '', '800.jpg'],
+      ['the results of a search', 'q=1', '315.jpg'],
+      ['the deleted entries', 'view=deleted', '300.jpg'],
+    ])('returns to the same place in %s on Back', async (_what, query, name) => {
+      await open('long', query.startsWith('view') ? query : `backup=${backup}&${query}`);
+      if (!query) await link('Next page').click();
+      await link(name).scrollIntoViewIfNeeded();
+      const top = await topOf(name);
+      await link(name).click();
+      await seePicture(name);
+      await page.goBack();
+      await expect.poll(() => topOf(name), WAIT).toBeCloseTo(top, -1);
+    });
+
+    it('opens a folder at the entry from which its link was followed', async () => {
+      await open('long/1090.jpg', `backup=${backup}`);
+      await seePicture('1090.jpg');
+      await page.getByLabel('Path').getByText('long').click();
+      await untilOnScreen('1090.jpg');
+      await link('1050.jpg').click();
+      await seePicture('1050.jpg');
+      await page.getByLabel('Path').getByText('long').click();
+      await untilOnScreen('1050.jpg');
+    });
+
+    it('steps through the pictures of the list, across its pages', async () => {
+      await open('long', `backup=${backup}`);
+      await link('Next page').click();
+      await link('500.jpg').click();
+      for (const [key, name] of [
+        ['Right', '501.jpg'],
+        ['Left', '500.jpg'],
+        ['Left', '499.jpg'],
+        ['Right', '500.jpg'],
+      ] as const) {
+        await page.locator(`[aria-label="${key === 'Left' ? 'Previous' : 'Next'} picture"]:enabled`).waitFor();
+        await page.keyboard.press(`Arrow${key}`);
+        await seePicture(name);
+      }
+      await open('long', `backup=${backup}&q=00.jpg&sort=-name&layout=list`);
+      await link('1000.jpg').click();
+      await press('Previous picture');
+      await seePicture('1100.jpg');
+      expect(await page.getByLabel('Previous picture').isDisabled()).toBe(true);
+      await open('long', 'view=deleted');
+      await link('1.jpg').click();
+      for (let i = 2; i <= 30; i++) {
+        await press('Next picture');
+        await seePicture(`${i}.jpg`);
+      }
+      await page.goBack();
+      await untilOnScreen('30.jpg');
+    });
+
+    it('gives a picture the screen, or says why there is none', async () => {
+      for (const name of ['wide', 'tall']) {
+        await open(`long/Été/${name}.jpg`, `backup=${backup}`);
+        await checkView(`picture-${name}`, async () => {
+          const { width = 0, height = 0 } = page.viewportSize() ?? {};
+          const box = await page.getByRole('img', { name: `${name}.jpg` }).boundingBox();
+          expect(Math.min((box?.width ?? 0) / width, (box?.height ?? 0) / height)).toBeGreaterThan(0.75);
+        });
+      }
+      await press('Previous picture');
+      await see('No preview: the picture is larger than 32');
+      await press('Previous picture');
+      await see('No preview: the picture is damaged, or this browser');
+      await checkView('picture-unreadable');
+    });
+
+    it('selects and clears a range with Shift, by the box or by the picture', async () => {
+      await open('long', `backup=${backup}`);
+      const box = (name: string) => page.getByLabel(`Select ${name}`, { exact: true });
+      await tick('3.jpg');
+      await box('9.jpg').click({ modifiers: ['Shift'] });
+      await see('7 selected');
+      await box('6.jpg')
+        .locator('..')
+        .click({ modifiers: ['Shift'] });
+      await see('3 selected');
+      expect(await page.locator('li:has(:checked) a').allTextContents()).toEqual(['3.jpg', '4.jpg', '5.jpg']);
+      await press('Select none');
+    });
+
+    it('searches by a pattern and without accents, and by plain text on an older peer', async () => {
+      await open('long', `backup=${backup}`);
+      const search = page.getByLabel('Search names');
+      await search.fill('*.heic');
+      await expect.poll(names, WAIT).toEqual(['Été/Crème.HEIC']);
+      await search.fill('ete');
+      await expect.poll(names, WAIT).toEqual(['Été/']);
+      await page.route(/&match=/, (route) =>
+        route.continue({ url: route.request().url().replace('&match=', '&unknown=') }),
+      );
+      await search.fill('crème');
+      await expect.poll(names, WAIT).toEqual(['Été/Crème.HEIC']);
+      await page.unrouteAll();
+      const found = async (flag: string) =>
+        (await cluster.cli(2, ['volume', 'files', 'album', '--backup', backup, flag, 'creme*'])).stdout;
+      expect([await found('--match'), await found('--search')]).toEqual([expect.stringContaining('Crème.HEIC'), '']);
+    });
   });
 
   it('shows the progress of a slow restore, after which the file is no longer listed as deleted', async () => {
