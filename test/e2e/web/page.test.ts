@@ -192,7 +192,7 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await checkView('machine');
     await follow('Machines');
     await see('mDNS is off');
-    await card('Disk space').getByText('node2').waitFor();
+    await card('Disk space').getByText('node2', { exact: true }).waitFor();
   });
 
   it('says what a stopped task would lose, and what would become of chains and strategies', async () => {
