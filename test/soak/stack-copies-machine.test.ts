@@ -83,8 +83,8 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       await expect.poll(inventory, WAIT).toEqual(before);
     }
 
-    const tracesOfCopies = async (): Promise<string[]> =>
-      Object.values(await inventory())
+    const tracesOfCopies = (found: Record<string, string[]>): string[] =>
+      Object.values(found)
         .flat()
         .filter((line) => /-copy-|stack-copies/.test(line));
 
@@ -234,6 +234,16 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       expect(events).not.toContain('disk is full');
     });
 
+    it('leaves nothing after its machine was drained', async () => {
+      const copy = await begin('album');
+      await taskOrg('node', 'drain', '--detach', 'node3');
+      await expect
+        .poll(() => taskOrg('events'), WAIT)
+        .toContain(`${copy} of stack album has ended: node3 is being drained`);
+      await taskOrg('node', 'undrain', 'node3');
+      await expectNothingLeft();
+    });
+
     it('leaves nothing after its agent was killed', async () => {
       await begin('album');
       signalPeer(isAgentCommand, 'SIGKILL');
@@ -252,7 +262,9 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       await begin('album');
       signalPeer((words) => isPeerCommand(words) && !isAgentCommand(words), 'SIGTERM');
       await expect.poll(peerPids, WAIT).toEqual([]);
-      expect(await tracesOfCopies()).toEqual([]);
+      // A stopped peer leaves its firewall as it is, for the tasks that keep running. The rules must go when it is back.
+      const { rules: _, ...found } = await inventory();
+      expect(tracesOfCopies(found)).toEqual([]);
       await cluster.revivePeer(MACHINE);
       await expectNothingLeft();
     });
@@ -269,7 +281,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       signalPeer(isPeerCommand, 'SIGKILL');
       await expect.poll(peerPids, WAIT).toEqual([]);
       await lab.run(MACHINE, [...program, 'uninstall', '--yes', '--force'], { timeoutMs: 200_000 });
-      expect(await tracesOfCopies()).toEqual([]);
+      expect(tracesOfCopies(await inventory())).toEqual([]);
     });
   },
 );
