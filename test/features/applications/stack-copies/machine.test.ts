@@ -178,6 +178,15 @@ describe("the data of a stack's copy", { timeout: 60_000 }, () => {
     expect(world.ended).toEqual([expect.stringContaining('has restarted')]);
   });
 
+  it('is removed when its peer stops, also if the runtime refuses at first', async () => {
+    const { start, service, world, top } = await setUp(SMALL);
+    await start();
+    let listings = 0;
+    Object.defineProperty(world, 'containers', { get: () => (++listings <= 2 ? expect.unreachable() : []) });
+    await service.stop?.();
+    expect(fs.existsSync(top)).toBe(false);
+  });
+
   it('is kept by the holders of its backup, and by no other machine', async () => {
     const { startAgent, holder, users, copy, records } = await setUp(SMALL);
     const kept = async ([user]: readonly BlobUser[]) => [...((await user?.snapshots?.())?.roots ?? [])];

@@ -1,6 +1,6 @@
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { peerName } from '#core/state/peer-name.ts';
-import { pollUntil } from '#driver/retry.ts';
+import { pollUntil, retry } from '#driver/retry.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
@@ -28,6 +28,7 @@ const QUIET_MS = 500;
 const PAUSE_MS = 2000;
 /** An engine removes containers in the background, so the first attempts may find their volumes in use. */
 const FAILURES_BEFORE_WARNING = 5;
+const STOP_ATTEMPTS = 10;
 const MAX_REASON_LENGTH = 512;
 
 export class LocalCopies {
@@ -110,12 +111,15 @@ export class LocalCopies {
     this.#isStopped = true;
     void this.#rounds?.stop();
     const signal = AbortSignal.timeout(WAIT_MS);
-    const removal = this.#inTurn(async () => {
+    const removeAll = async (): Promise<void> => {
       for (const name of this.#names()) {
         for (const { runtime, replicaId } of await this.#replicasOf(name)) await runtime.kill(replicaId, signal);
         await this.#remove(name);
       }
-    });
+    };
+    // A container that the engine is still removing keeps its volumes in use.
+    const policy = { attempts: STOP_ATTEMPTS, pauseMs: ROUND_MS, signal };
+    const removal = this.#inTurn(() => retry(removeAll, policy));
     await unlessAborted(removal, signal).catch((error: unknown) =>
       this.#ctx.log.warn({ error: String(error) }, 'the data of a copy was not cleaned up'),
     );
