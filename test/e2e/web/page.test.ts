@@ -303,10 +303,11 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await checkView('phone');
     await restore.press('Enter');
     await confirm();
-    await cluster.untilRunning(1, 'notes');
-    await see(/^running$/);
-    expect(await card('Backups').getByText('newest', { exact: true }).count()).toBe(0);
+    // The dialog closes once the restore is accepted, while the page may still show the state before it.
+    await see('Backup restored');
     await card('Backups').getByText('restored', { exact: true }).waitFor();
+    expect(await card('Backups').getByText('newest', { exact: true }).count()).toBe(0);
+    await see(/^running$/);
     expect((await cluster.cli(1, ['backup', 'ls', 'notes'])).stdout).toMatch(/notes\.0 +restored /);
     await follow('Logs');
     await page.locator('pre', { hasText: /note=first\s*$/ }).waitFor();
