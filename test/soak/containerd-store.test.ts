@@ -16,6 +16,7 @@ import { until } from '#chaos/scenario/until.ts';
 import { blocksOf, type ImageStore } from '#ports/images.ts';
 import { openImageStore } from '#storage/images/image-store.ts';
 import { privateEngine, type TestEngine } from '#test/fixtures/docker-engine.ts';
+import { NEWER_ENGINE_PATH } from '#test/fixtures/host-lab.ts';
 import { EngineApi as PlainApi } from '#test/fixtures/plain-engine-api.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
@@ -60,8 +61,7 @@ describe.skipIf(lacks('lab', 'newer-engine'))("containerd's image store", { time
   let repository: string;
 
   beforeAll(async () => {
-    const programs = ['sbin', 'bin'].map((one) => join(process.env.NEWER_ENGINE ?? '', 'usr', one));
-    vi.stubEnv('PATH', [...programs, process.env.PATH].join(':'));
+    vi.stubEnv('PATH', NEWER_ENGINE_PATH);
     const [socket, toml, json] = [join(dir, 'containerd.sock'), join(dir, 'config.toml'), join(dir, 'daemon.json')];
     writeFileSync(toml, 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.nri.v1.nri"]\n');
     writeFileSync(json, '{"features":{"containerd-snapshotter":true}}');

@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process';
 import { cpSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { BUSYBOX_IMAGE, busyboxImage } from '#chaos/scenario/hosts/image.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { type Fleet, fleetOnHosts } from '#test/fixtures/fleet.ts';
-import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
+import { createHostLab, DEFAULT_IMAGE_STORE, type HostLab } from '#test/fixtures/host-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // examples/deploy-from-ci on a runner that has Docker and no peer, against a cluster of two. The tests build on each other.
@@ -14,8 +13,6 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 const RUNNER = 3;
 const WAIT_MS = 60_000;
 const CLI = new URL('../../dist/task-org.js', import.meta.url).pathname;
-const hasContainerdStore = (): boolean =>
-  Number(/\d+/.exec(execFileSync('dockerd', ['--version'], { encoding: 'utf8' }))?.[0]) >= 24;
 
 describe.skipIf(lacks('soak', 'lab'))('deploying from CI with a limited token', { timeout: 180_000 }, () => {
   let lab: HostLab;
@@ -51,7 +48,7 @@ describe.skipIf(lacks('soak', 'lab'))('deploying from CI with a limited token', 
       subnet: '10.158.7.0/24',
       docker: true,
       // Docker Desktop's store, whose archives differ from those of the first peer's.
-      imageStore: (host) => (host !== 1 && hasContainerdStore() ? 'containerd' : 'overlay2'),
+      imageStore: (host) => (host !== 1 ? DEFAULT_IMAGE_STORE : 'overlay2'),
     });
     fleet = fleetOnHosts(lab);
     await lab.up();

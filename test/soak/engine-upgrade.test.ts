@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
 import { busyboxImage } from '#chaos/scenario/hosts/image.ts';
-import { requireTool } from '#chaos/scenario/hosts/requirements.ts';
 import { NetworkLab, onHost, webServer } from '#test/fixtures/network-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
@@ -12,7 +11,6 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 const LAN = '10.145.0';
 const TEST_MS = 180_000;
 const CURL = 'curl -sS --noproxy "*" -m 1';
-const ENGINE_PROGRAMS = ['sbin/dockerd', 'sbin/docker-proxy', 'bin/containerd', 'bin/containerd-shim-runc-v2'];
 const PROGRAMS = [
   'program:nft',
   'program:conntrack',
@@ -23,6 +21,7 @@ const PROGRAMS = [
 
 let lab: HostLab;
 let net: NetworkLab;
+const upgraded = new Set<number>();
 
 const eventually = <T>(ask: () => T) => expect.poll(ask, { timeout: 60_000, interval: 300 });
 const from = async (host: number, task: string, url: string): Promise<string> =>
@@ -39,7 +38,16 @@ async function expectTraffic(): Promise<void> {
 
 describe.skipIf(lacks('newer-engine', 'lab', ...PROGRAMS))('an upgrade of Docker', { timeout: TEST_MS }, () => {
   beforeAll(async () => {
-    lab = createHostLab({ hosts: 3, dir: join(tmpdir(), 'toeu'), prefix: 'toeu', subnet: `${LAN}.0/24`, docker: true });
+    lab = createHostLab({
+      hosts: 3,
+      dir: join(tmpdir(), 'toeu'),
+      prefix: 'toeu',
+      subnet: `${LAN}.0/24`,
+      docker: true,
+      engine: (host) => (upgraded.has(host) ? 'newer' : 'installed'),
+      // An upgraded engine keeps the store that it had.
+      imageStore: 'overlay2',
+    });
     net = new NetworkLab(lab);
     await lab.up();
     await Promise.all([1, 2].map((host) => lab.loadImage(host, busyboxImage())));
@@ -58,10 +66,7 @@ describe.skipIf(lacks('newer-engine', 'lab', ...PROGRAMS))('an upgrade of Docker
     const before = await network();
     await inFar('echo written >/data/file');
     await lab.dockerd(2, 'stop');
-    for (const path of ENGINE_PROGRAMS) {
-      const installed = requireTool(path.replace(/.*\//, ''), 'docker.io');
-      await lab.run(2, ['mount', '--bind', join(process.env.NEWER_ENGINE ?? '', 'usr', path), installed]);
-    }
+    upgraded.add(2);
     await lab.dockerd(2, 'start');
     await expectTraffic();
     expect(await net.sh(2, 'iptables -t raw -S PREROUTING')).toMatch(/! -i torg-\w+ -j DROP/);

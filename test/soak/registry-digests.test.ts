@@ -13,7 +13,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 const REGISTRY = '127.0.0.1:5000';
 const WAIT_MS = 60_000;
 
-it.skipIf(lacks('lab', 'engine-24', 'program:docker-registry'))(
+it.skipIf(lacks('lab', 'newer-engine', 'program:docker-registry'))(
   "tells a local build from a pulled image in containerd's store",
   { timeout: 180_000 },
   async () => {

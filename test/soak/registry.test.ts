@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,7 +6,7 @@ import { EngineApi } from '#adapters/docker/engine-api.ts';
 import { createImageCatalog } from '#adapters/docker/images/image-catalog.ts';
 import { platformOf } from '#model/platform.ts';
 import { type Fleet, fleetOnHosts } from '#test/fixtures/fleet.ts';
-import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
+import { createHostLab, DEFAULT_IMAGE_STORE, type HostLab } from '#test/fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, buildLayeredImage, busyboxImage } from '#chaos/scenario/hosts/image.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { withEnvironment } from '#test/fixtures/environment.ts';
@@ -18,9 +17,6 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 const REGISTRY = '127.0.0.1:5000';
 const WAIT_MS = 45_000;
 const CLI = new URL('../../dist/task-org.js', import.meta.url).pathname;
-
-const hasContainerdStore = (): boolean =>
-  Number(/\d+/.exec(execFileSync('dockerd', ['--version'], { encoding: 'utf8' }))?.[0]) >= 24;
 
 describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
   'images on hosts with a private registry',
@@ -86,7 +82,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
         subnet: '10.87.0.0/24',
         docker: true,
         // The two stores give one image different ids.
-        imageStore: (host) => (host === 2 && hasContainerdStore() ? 'containerd' : 'overlay2'),
+        imageStore: (host) => (host === 2 ? DEFAULT_IMAGE_STORE : 'overlay2'),
       });
       fleet = fleetOnHosts(lab);
       await lab.up();

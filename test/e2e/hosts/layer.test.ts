@@ -31,6 +31,8 @@ describe.skipIf(lacks('soak', 'lab'))("a container's writable layer on real host
       subnet: '10.74.0.0/24',
       docker: true,
       engineArgs: criu ? ['--experimental'] : [],
+      // Docker Engine 28 cannot restore a container's memory.
+      ...(criu && { engine: 'installed' }),
     });
     const fleet = fleetOnHosts(lab);
     const task = async () => (await fleet.client(1).tasks()).items.find(({ name }) => name === 'counter');

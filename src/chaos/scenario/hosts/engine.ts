@@ -12,6 +12,8 @@ export interface EngineSettings {
   readonly args: readonly string[];
   /** The contents of dockerd's configuration file. */
   readonly config: object;
+  /** Further variables for dockerd, such as a PATH that leads to another release. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 const CONFIG = 'dockerd.json';
@@ -25,17 +27,18 @@ export class LabEngine {
   }
 
   /** Resolves when the engine answers a ping. Returns epoch ms of that. */
-  async start(host: number, { args, config }: EngineSettings): Promise<number> {
+  async start(host: number, { args, config, env = {} }: EngineSettings): Promise<number> {
     const { run, log, home } = this.#lab.paths(host);
     writeFileSync(join(home, CONFIG), JSON.stringify(config));
     for (const left of ['docker.pid', 'docker.sock', 'docker/containerd/containerd.pid'])
       rmSync(join(run, left), { force: true });
-    const daemon = await this.#lab.spawn(host, 'dockerd', [
+    const command = [
       'dockerd',
       ...args,
       ...['--exec-opt', 'native.cgroupdriver=cgroupfs'], // there is no systemd in a host
       ...['--config-file', join(this.#lab.homeInside, CONFIG)],
-    ]);
+    ];
+    const daemon = await this.#lab.spawn(host, 'dockerd', command, { env });
     let ended = false;
     void daemon.exited.then(() => {
       ended = true;
