@@ -1,6 +1,5 @@
-import { globSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { IN_SOAK } from '../config/tooling/vitest.config.ts';
 
 const section = (page: string, title: string): string =>
   readFileSync(page, 'utf8').split(`\n## ${title}\n`)[1]?.split('\n## ')[0] ?? expect.unreachable(title);
@@ -19,7 +18,7 @@ it.each([...table.matchAll(/`(\S+)` "(.+?)"/g)].map(([, name = '', title = '']) 
   'CI runs %s: %s',
   (name, title) => {
     const file = `test/${name}.test.ts`;
-    expect(globSync([...IN_SOAK, 'test/soak/**'])).not.toContain(file);
+    expect(name).not.toMatch(/^soak\//);
     const text = readFileSync(file, 'utf8');
     expect(text).toContain(title);
     const before = text.slice(0, text.indexOf(title));

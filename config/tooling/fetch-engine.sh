@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Unpacks the Docker Engine of Debian unstable into the given directory, for the soak test that upgrades a host. Name that
+# Unpacks the Docker Engine of Debian unstable into the given directory, for the lab hosts of the soak. Name that
 # directory in NEWER_ENGINE. Nothing is installed, and apt's own state is left alone. On Debian; ten seconds.
 set -euo pipefail
 mkdir -p "${1:?name a directory}"

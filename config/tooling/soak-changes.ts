@@ -61,7 +61,7 @@ const componentOf = (file: string): string | undefined => /^src\/((?:features\/)
 const wordsOf = (name: string): string => `-${name.replaceAll(/\W/g, '-')}-`.replaceAll('s-', '-');
 
 function isNamedAfter(test: string, component: string): boolean {
-  const slowName = /^test\/(?:e2e|soak)\/(.+)\.test\.ts$/.exec(test)?.[1];
+  const slowName = /^test\/(?:e2e|simulations|soak)\/(.+)\.test\.ts$/.exec(test)?.[1];
   if (slowName !== undefined) return wordsOf(slowName).includes(wordsOf(component.replace(/.*\//, '')));
   return test.startsWith(`test/${component}/`) || test === `test/${component}.test.ts`;
 }

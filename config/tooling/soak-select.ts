@@ -1,5 +1,5 @@
 // For soak.sh: prints the test files that --changed and --part choose, one a line, and explains the choice on standard error.
-import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { changedFiles, filesOfCommits, selectTests, upstreamOf } from './soak-changes.ts';
 import {
@@ -25,18 +25,11 @@ const estimateOf = (file: string): number => estimateSeconds(file, read(file) ??
 /** Every test file of the soak, from Vitest's configuration. */
 async function allFiles(saved: Durations): Promise<TimedFile[]> {
   process.env.TASKORG_TEST_SOAK = '1';
-  const { GROUP, PROJECTS } = await import('./vitest.config.ts');
-  return PROJECTS.flatMap(({ test: { include = [], exclude = [], sequence } = {} }) => {
+  const { PROJECTS } = await import('./vitest.config.ts');
+  return PROJECTS.flatMap(({ test: { include = [], maxWorkers, sequence } = {} }) => {
     const group = sequence?.groupOrder ?? 0;
-    const excluded = new Set(globSync(exclude));
-    return globSync(include)
-      .filter((file) => !excluded.has(file))
-      .map((file) => ({
-        file,
-        seconds: saved[file] ?? estimateOf(file),
-        group,
-        workers: group === GROUP.alone ? 1 : 2,
-      }));
+    const workers = maxWorkers === 1 ? 1 : 2;
+    return include.map((file) => ({ file, seconds: saved[file] ?? estimateOf(file), group, workers }));
   });
 }
 

@@ -6,7 +6,7 @@ import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { ProcessStack } from '#test/fixtures/process-stack.ts';
 
-// Volumes that change tasks: replicated ones, and with faults midway. The plain cases are in test/e2e/data/regrouping.test.ts.
+// Volumes that change tasks: replicated ones, and with faults midway. The plain cases are in test/soak/data/regrouping.test.ts.
 
 let cluster: TestCluster;
 beforeAll(async () => {

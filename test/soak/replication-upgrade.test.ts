@@ -2,7 +2,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { NODES, UpgradedVolume } from '#test/fixtures/upgraded-volume.ts';
 
-// The longer cases of test/e2e/upgrade/replication.test.ts.
+// The longer cases of test/soak/upgrade/replication.test.ts.
 
 async function startSite(): Promise<UpgradedVolume> {
   const site = new UpgradedVolume();

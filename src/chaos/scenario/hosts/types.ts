@@ -53,7 +53,7 @@ export interface HostProcess {
 /** What the lab's parts ask of `HostLab`, which documents it. */
 export interface LabHosts {
   readonly homeInside: string;
-  spawn(host: number, name: string, command: readonly string[]): Promise<HostProcess>;
+  spawn(host: number, name: string, command: readonly string[], options?: SpawnOptions): Promise<HostProcess>;
   socketPath(host: number): string;
   address(host: number): string;
   hostname(host: number): string;

@@ -9,7 +9,7 @@ import {
 } from '#features/data/replication/core/primary-state.ts';
 import type { NodeId } from '#model/ids.ts';
 
-// What the simulator (src/chaos/sim/volumes) does not pin down.
+// What the simulator (test/simulate/volumes) does not pin down.
 
 const [SELF, REPLICA] = ['self', 'replica'] as [NodeId, NodeId];
 const config = { ...PRIMARY_CONFIG, extentBytes: 64, pieceBytes: 8, windowBytes: 32, piecesInFlight: 1 };
