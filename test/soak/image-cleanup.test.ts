@@ -7,7 +7,7 @@ import { LABEL } from '#adapters/docker/container-spec.ts';
 import { EngineApi } from '#adapters/docker/engine-api.ts';
 import { type Fleet, fleetOnHosts } from '#test/fixtures/fleet.ts';
 import { peerDataDir } from '#chaos/scenario/host-peer.ts';
-import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
+import { createHostLab, DEFAULT_IMAGE_STORE, type HostLab, NEWER_ENGINE_PATH } from '#test/fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '#chaos/scenario/hosts/image.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { clusterId, nodeId } from '#model/ids.ts';
@@ -39,6 +39,19 @@ describe.skipIf(lacks('lab'))('images and containers that would pile up', { time
     await fleet.submit({ name, image, command, runtime: 'docker', stopGrace: '0s', constraints: ['node.name==node2'] });
     await until(`${name} runs`, WAIT_MS, async () => (await docker(2, 'ps', '-qf', `name=taskorg-${name}-`)) !== '');
   }
+  async function addClutter(): Promise<void> {
+    const tags = Array.from({ length: TAGS - 1 }, (_, index) => String(index + 1));
+    if (DEFAULT_IMAGE_STORE === 'containerd') {
+      // With this store, the engine takes over four minutes for these tags.
+      const ctr = ['ctr', '--address', '/run/docker/containerd/containerd.sock', '--namespace', 'moby'];
+      const names = ['0', ...tags].map((tag) => `docker.io/library/clutter:${tag}`);
+      await lab.run(1, [...ctr, 'images', 'tag', ...names], { env: { PATH: NEWER_ENGINE_PATH }, timeoutMs: 180_000 });
+      return;
+    }
+    const api = new EngineApi(lab.socketPath(1));
+    for (const tag of tags)
+      await api.call({ method: 'POST', path: '/images/clutter:0/tag', query: { repo: 'clutter', tag } });
+  }
 
   beforeAll(async () => {
     const prefix = 'togrow';
@@ -51,9 +64,7 @@ describe.skipIf(lacks('lab'))('images and containers that would pile up', { time
     }
     for (const image of ['old:1', 'gone:1', 'stopped:1', 'pushed:1', 'renamed:1']) await build(1, image);
     await build(1, 'clutter:0');
-    const api = new EngineApi(lab.socketPath(1));
-    for (let tag = 1; tag < TAGS; tag++)
-      await api.call({ method: 'POST', path: '/images/clutter:0/tag', query: { repo: 'clutter', tag: String(tag) } });
+    await addClutter();
     await fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
   }, 240_000);
   afterAll(async () => {
