@@ -148,7 +148,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
     0,
     -1000,
     1000,
-    'Bully rank: the highest-ranked healthy, caught-up voter that all members reach becomes the master. Among equals, the master stays.',
+    'Bully rank: the highest-ranked healthy, caught-up voter that all members reach becomes the master. Equal priorities rank by cores times memory, and among equals the master stays.',
   ),
   witness: flag(false, 'Votes, runs nothing. Makes two machines as good as three.'),
   mdns: flag(true, 'Find members and new machines on the LAN.'),
