@@ -1,10 +1,11 @@
 import type { PeerConfig } from '#core/peer/types.ts';
+import { lastHolder } from '#core/state/apply-slots.ts';
 import { overloadLeaseMs } from '#core/state/restart-leases.ts';
 import { taskId } from '#model/ids.ts';
 import { createRng, type Rng } from '#model/random.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { DEFAULT_REPLICATION } from '#model/task-replication.ts';
-import type { TaskSpec } from '#model/task-spec.ts';
+import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { SimCpu } from './world/cpu.ts';
 import type { Defect } from './world/defects.ts';
 import { type FaultName, healAll, injectFault } from './faults.ts';
@@ -252,14 +253,26 @@ function rollBack(world: World, rng: Rng, faultEveryMs: number, work: () => void
   checkRecords(world);
 }
 
-/** With a tie-breaker, one machine often carries everything. Its overload lease alone is longer than SETTLE_MS, so it is added. */
+/**
+ * The overload leases that the cluster may have to wait out, each of which is longer than SETTLE_MS. One counts if an exclusive slot
+ * waits to start and last ran on that machine. With a tie-breaker all count, since one machine often carries everything.
+ */
+function overloadWaitsMs(world: World): number[] {
+  const state = world.leader()?.peer?.state();
+  if (state === undefined) return [];
+  if (world.tieStore.requests > 0) return world.machines.map(({ id }) => overloadLeaseMs(state, id));
+  return [...state.tasks.values()]
+    .filter(({ desired, spec }) => desired === 'running' && isExclusive(spec))
+    .flatMap((task) => task.slots.flatMap((slot) => (slot.state.kind === 'pending' && lastHolder(task, slot)) || []))
+    .map((node) => overloadLeaseMs(state, node));
+}
+
 function settle(world: World, what: string): void {
   const since = world.now;
   let limitMs = SETTLE_MS;
   while (world.now < since + limitMs) {
     world.run(world.now + LOOK_MS);
-    const state = world.tieStore.requests > 0 ? world.leader()?.peer?.state() : undefined;
-    if (state) limitMs = Math.max(limitMs, ...world.machines.map(({ id }) => SETTLE_MS + overloadLeaseMs(state, id)));
+    limitMs = Math.max(limitMs, ...overloadWaitsMs(world).map((waitMs) => SETTLE_MS + waitMs));
     if (unsettled(world) === undefined) return;
   }
   const peers = world.machines
