@@ -26,9 +26,10 @@ const estimateOf = (file: string): number => estimateSeconds(file, read(file) ??
 async function allFiles(saved: Durations): Promise<TimedFile[]> {
   process.env.TASKORG_TEST_SOAK = '1';
   const { PROJECTS } = await import('./vitest.config.ts');
-  return PROJECTS.flatMap(({ test: { include = [], maxWorkers, sequence } = {} }) => {
+  return PROJECTS.flatMap(({ test: { name, include = [], maxWorkers, sequence } = {} }) => {
     const group = sequence?.groupOrder ?? 0;
-    const workers = maxWorkers === 1 ? 1 : 2;
+    // The number of the other groups depends on the machine, and the division into parts must not.
+    const workers = name === 'soak' || maxWorkers === 1 ? Number(maxWorkers) : 2;
     return include.map((file) => ({ file, seconds: saved[file] ?? estimateOf(file), group, workers }));
   });
 }

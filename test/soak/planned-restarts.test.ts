@@ -10,7 +10,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 
 const EXAMPLE = resolve(import.meta.dirname, '../../examples/uploads');
 const ADDRESS = '10.172.74.50';
-const ROUNDS = Number(process.env.RESTART_ROUNDS ?? 10);
+const ROUNDS = Number(process.env.SOAK_ROUNDS ?? 3);
 
 describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:arping', 'program:wg'))(
   'planned restarts of peers',

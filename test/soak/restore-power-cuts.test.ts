@@ -18,7 +18,8 @@ import type { Found, Report, State } from '#test/fixtures/two-states.ts';
 // Each round restores the other of two states of a replicated volume, and cuts the power of a machine that holds a copy, which loses
 // its page cache. The task reads all of its files at each start, and only its own reports judge the data.
 
-const ROUNDS = Number(process.env.RESTORE_ROUNDS ?? 20);
+/** The kinds of round repeat after fifteen. */
+const ROUNDS = Number(process.env.SOAK_ROUNDS ?? 15);
 const SEED = process.env.TEST_SEED ?? 'restore-power-cuts';
 const HOSTS = [1, 2, 3];
 const PREFIX = 'torestore';

@@ -14,7 +14,8 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 // An application and its database run on different machines under a writing client. Each round restores them to a random time, some
 // after a restart or a power cut. Only what the services find at their starts judges the data.
 
-const ROUNDS = Number(process.env.RESTORE_ROUNDS ?? 50);
+/** The kinds of round repeat after ten. */
+const ROUNDS = Number(process.env.SOAK_ROUNDS ?? 20);
 const SEED = process.env.TEST_SEED ?? 'stack-instants';
 const PREFIX = 'toinstant';
 const WAIT_MS = 240_000;

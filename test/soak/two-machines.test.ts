@@ -14,7 +14,8 @@ import { otherOf, TwoMachines } from '#test/fixtures/two-machines.ts';
 // Host 3 serves the stores, and joins the cluster for a while. Each wait for the counter checks its whole history for overlaps and lost writes.
 
 const PREFIX = 'totwo';
-const ROUNDS = 30;
+/** Each kind of fault comes twice. */
+const ROUNDS = Number(process.env.SOAK_ROUNDS ?? 14);
 const rng = createRng(process.env.TEST_SEED ?? 'two-machines');
 let site: TwoMachines;
 
