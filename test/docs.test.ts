@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
 import { referencePages } from '../config/tooling/reference-pages.ts';
 import { checkTools } from '#features/cluster/local-install/service.ts';
-import { isAsShown, stepsOf } from './fixtures/tutorial-page.ts';
+import { chapters, GUIDE, isAsShown, stepsOf } from './fixtures/guide-page.ts';
 
 const pages = globSync(['*.md', '{config,docs,examples,scenarios,src,test}/**/*.md']);
 const withoutCodeBlocks = (page: string): string => readFileSync(page, 'utf8').replaceAll(/```.*?```/gs, '');
@@ -133,18 +133,31 @@ it.each(['docs/install.md', 'docs/network.md'])('%s installs the packages that d
   expect(asked.filter((name) => !installed?.includes(name ?? ''))).toEqual([]);
 });
 
+it('the README and the index link to the guide, and it lists every chapter', () => {
+  expect(linksOf('README.md')).toContain(GUIDE);
+  expect(linksOf('docs/README.md').map((link) => join('docs', link))).toContain(GUIDE);
+  expect([GUIDE, ...chapters()].sort()).toEqual(['docs/getting-started.md', ...globSync('docs/guide/*.md')].sort());
+});
+
+it('the guide has at most 15,000 words', () => {
+  const words = [GUIDE, ...chapters()].flatMap((page) => readFileSync(page, 'utf8').trim().split(/\s+/));
+  expect(words.length).toBeLessThanOrEqual(15_000);
+});
+
 it('the tutorial shows the files of its example', () => {
   const files = stepsOf(readFileSync('docs/getting-started.md', 'utf8')).filter((step) => step.kind === 'file');
   expect(files).toHaveLength(2);
   for (const { name, text } of files) expect(text).toBe(readFileSync(join('examples/notes', name), 'utf8'));
 });
 
-it("the tutorial's test names a command that it cannot run, and notices other output", () => {
+it("the guide's test names a command that it cannot run, and notices other output", () => {
   expect(() => stepsOf('```sh\ntask-org ps\n```')).toThrow('task-org ps');
   expect(() => stepsOf('```console\nattic# ls\nshed# task-org ps\n```')).toThrow('shed# task-org ps');
   const shown = '...\n0 of 1 after 2.0 s\n';
   expect(isAsShown('first\n0 of 1  after 13 s\n', shown)).toBe(true);
   expect(['', '1 of 1 after 2.0 s', '0 of 1 after 2.0 s\nmore'].filter((one) => isAsShown(one, shown))).toEqual([]);
+  const rows = ['db attic up', 'db cellar up', 'db attic up\nmore'];
+  expect(rows.filter((one) => isAsShown(one, 'db  attic  ...'))).toEqual(['db attic up']);
 });
 
 it("each release's section of the changelog fits on two screens", () => {
