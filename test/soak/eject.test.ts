@@ -178,6 +178,23 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
     await sh(TARGET, 'self', 'docker compose up -d; docker exec solo grep new /app/page; docker compose down');
   });
 
+  it('works on a machine that still has the container of a service that has finished', async () => {
+    const deploy = { placement: { constraints: [`node.name==node${TARGET}`] } };
+    const depends_on = { init: { condition: 'service_completed_successfully' } };
+    await define('once', {
+      services: {
+        init: { image: BUSYBOX_IMAGE, command: 'true', deploy },
+        app: box({ image: BUSYBOX_IMAGE, depends_on }),
+      },
+    });
+    await sh(FIRST, 'once', 'task-org up --wait');
+    const containers = () => sh(TARGET, 'once', "docker ps -af name=once-init --format '{{.Names}} {{.State}}'");
+    expect(await containers()).toMatch(/^taskorg-once-init\S+ exited\n$/);
+    expect(await sh(TARGET, 'once', 'task-org eject -y')).toContain('once runs under Docker');
+    expect(await containers()).toBe('once-init-1 exited\n');
+    await sh(TARGET, 'once', 'docker compose down');
+  });
+
   describe('PostgreSQL with a writing client', () => {
     const acknowledged: number[] = [];
     let writing: Promise<void> | undefined;

@@ -16,6 +16,7 @@ import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEffect, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
 import { startRanks } from '../starts/start-order.ts';
+import { whyNotRunnable } from '../state/adoptions.ts';
 import { isNewStartCost } from '../state/start-costs.ts';
 import { trialMsOf } from '../state/restart-leases.ts';
 import { isAwaited, orderedGraceMs } from '../state/restarts.ts';
@@ -101,6 +102,12 @@ export interface LocalReplicasOptions {
 /** An assignment has a cause only if the slot had to leave a machine. */
 const isSuccessor = ({ decisions }: TaskRecord, { slot }: SlotRecord): boolean =>
   decisions.findLast((one) => one.slot === slot && one.what === 'assigned')?.cause !== undefined;
+
+/** Once Docker has a stack, `docker compose start` would also start the containers that the cluster has left of it. */
+function hasLeftCluster(state: ClusterState, id: TaskId): boolean {
+  const task = state.tasks.get(id);
+  return task === undefined || whyNotRunnable(state, task.spec.stack) !== undefined;
+}
 
 export function createLocalReplicas(options: LocalReplicasOptions): LocalReplicas {
   const { self } = options;
@@ -246,7 +253,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       const graceMs = task?.stopOrder && orderedGraceMs(task, parseReplicaId(replicaId)?.specVersion ?? 0);
       if (graceMs !== undefined) graces.set(replicaId, graceMs);
     }
-    const removed = present.filter((r) => !state.tasks.has(r.taskId)).map((r) => r.replicaId);
+    const removed = present.filter((r) => hasLeftCluster(state, r.taskId)).map((r) => r.replicaId);
     if (ranAlone && current) {
       const kept = new Set([...committed, ...replicas].map(leaseText));
       lost.push(...present.filter((r) => !kept.has(leaseText(r)) && isSuperseded(state, r)).map((r) => r.replicaId));

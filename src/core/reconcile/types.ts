@@ -107,7 +107,7 @@ export type ReconcileEvent =
       readonly current: boolean;
       /** Replicas that lost to another of their slot. They stop even without `current`, and their data is kept. */
       readonly lost?: readonly ReplicaId[];
-      /** Replicas whose task no longer exists. */
+      /** Replicas whose task no longer exists, or whose stack has gone to Docker. */
       readonly removed?: readonly ReplicaId[];
       /** Stop graces from a stop or restart command, which override the specs. 0 also kills a stop in progress. */
       readonly graces?: ReadonlyMap<ReplicaId, number>;
