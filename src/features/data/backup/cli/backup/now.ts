@@ -3,8 +3,8 @@ import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 import { clientAction, examples } from '#terminal/command.ts';
-import { note, print } from '#terminal/output.ts';
-import { backUpStack, backupLine } from './stack.ts';
+import { note } from '#terminal/output.ts';
+import { backUpStack, printBackup } from './stack.ts';
 
 export function nowCommand(backup: Command): void {
   const command = backup
@@ -39,7 +39,7 @@ async function requestBackup(client: ApiClient, task: string, memory: boolean): 
 export async function backUpNow(client: ApiClient, tasks: readonly string[], memory: boolean): Promise<void> {
   for (const task of tasks) {
     const { items, warnings = [] } = await requestBackup(client, task, memory);
-    for (const b of items) print(backupLine(b));
+    for (const b of items) printBackup(b);
     for (const warning of warnings) note(`warning: ${warning}`);
   }
 }

@@ -14,12 +14,16 @@ import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 
 const route = (stack: string, action: string): string => `/v1/stacks/${encodeURIComponent(stack)}/${action}`;
 
-export const backupLine = (b: BackupView): string =>
-  `${b.set} ${shortId(b.id)}, ${b.files} files, ${bytes(b.sizeBytes)}, on ${b.holders.join(', ')}`;
+/** Prints a backup that has just been taken, and warns if it should be on another machine and is on none. */
+export function printBackup({ set, id, files, sizeBytes, source, holders, copies, copiesWanted }: BackupView): void {
+  print(`${set} ${shortId(id)}, ${files} files, ${bytes(sizeBytes)}, on ${holders.join(', ')}`);
+  if (copiesWanted > 0 && copies === 0)
+    note(`warning: so far only ${source} has this backup of ${set}; task-org backup ls shows when it has been copied`);
+}
 
 export async function backUpStack(client: ApiClient, stack: string): Promise<void> {
   const { items, changing, windowMs, warnings } = await client.json<StackBackup>('POST', route(stack, 'backup'));
-  for (const backup of items) print(backupLine(backup));
+  for (const backup of items) printBackup(backup);
   for (const warning of warnings) note(`warning: ${warning}`);
   if (changing.length <= 1) note('These backups show the stack at one instant.');
   else
