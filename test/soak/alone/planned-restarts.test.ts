@@ -8,7 +8,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // Restarts of each peer under the Compose example, with a client on every machine's address and on a floating one.
 
-const EXAMPLE = resolve(import.meta.dirname, '../../examples/uploads');
+const EXAMPLE = resolve(import.meta.dirname, '../../../examples/uploads');
 const ADDRESS = '10.172.74.50';
 const ROUNDS = Number(process.env.SOAK_ROUNDS ?? 3);
 
