@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { dumpState } from '#core/state/snapshot.ts';
+import { seedPrefix } from '#features/data/project-volumes/document.ts';
 import { checkDeployment } from '#features/applications/compose/core.ts';
 import {
   isRetryDue,
@@ -584,6 +585,14 @@ describe('a stack', () => {
     expect([h.compare(), h.view().state, h.problems()]).toEqual(['nothing', 'down', []]);
     h.approve();
     expect([h.compare(), h.until(), ...h.summary()]).toEqual(['deploy', 'completed', 'deployed', 2, 'app:2']);
+  });
+
+  test('that is down names the trash first, if that has its data', () => {
+    const [kept, trashed] = [linked(), linked()];
+    kept.down();
+    expect(kept.view().next).toBe('to start it: task-org git approve shop');
+    trashed.accept('stack.remove', { name: 'shop', data: true, trash: { seedPrefix: seedPrefix('shop'), sets: [] } });
+    expect(trashed.view().next).toMatch(/^to get its data back: task-org restore shop --trash;/);
   });
 
   test('that is down is started by an approval without a new commit', () => {

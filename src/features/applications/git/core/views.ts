@@ -1,3 +1,4 @@
+import { trashEntries } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import {
   describeCommit,
@@ -39,8 +40,17 @@ function correctionFor(state: ClusterState, link: Link): string {
     return `${forVariable}; otherwise push a correction, or change the cluster and run task-org git sync`;
   const [missing] = linksOf(state, link.repository).find(([, { isMissing }]) => isMissing) ?? [];
   return missing === undefined
-    ? `${forVariable}; if it needs another file that is outside git, adopt the project if Docker runs it, or else run task-org up once in a clone that has it; otherwise push a correction`
+    ? `if the cluster runs this project under another name, add that as name: to its Compose file; ${forVariable}; if it needs another file that is outside git, adopt the project if Docker runs it, or else run task-org up once in a clone that has it; otherwise push a correction`
     : `if this is the renamed folder of ${missing}, add name: ${missing} to its Compose file; otherwise push a correction`;
+}
+
+/** After `down -v`, an approval would start the stack without its data. */
+function howToStart(state: ClusterState, stack: string): string {
+  const approve = `task-org git approve ${stack}`;
+  const isTrashed = [...trashEntries.all(state).values()].some(({ kind, name }) => kind === 'stack' && name === stack);
+  return isTrashed
+    ? `to get its data back: task-org restore ${stack} --trash; to start it without that data: ${approve}`
+    : `to start it: ${approve}`;
 }
 
 function describeLink(state: ClusterState, stack: string, link: Link): Pick<LinkView, 'state' | 'detail' | 'next'> {
@@ -55,7 +65,7 @@ function describeLink(state: ClusterState, stack: string, link: Link): Pick<Link
       next: `if you renamed the folder, add name: ${stack} to its Compose file; to remove it: task-org compose -p ${stack} down; to keep it without git: task-org git unlink ${stack}`,
     };
   if (link.approval === undefined && isDown(state, stack, link))
-    return { state: 'down', detail: 'it was taken down, so no commit is deployed', next: `to start it: ${approve}` };
+    return { state: 'down', detail: 'it was taken down, so no commit is deployed', next: howToStart(state, stack) };
   switch (link.state) {
     case 'pending':
       return { state: 'pending', detail: `${about} is being checked${link.reason && `: ${link.reason}`}` };
