@@ -95,7 +95,8 @@ test.concurrent('standard error says what the first word was taken for', async (
     ['-- date', ''],
   ]) {
     const { stdout, stderr } = await shell(`task-org job submit --no-stdin --format json ${words}`);
-    expect(stderr).toBe(notice);
+    // An upload that takes a while also reports its progress.
+    expect(stderr.replace(/^uploaded .*; waiting for the cluster to store it\n/m, '')).toBe(notice);
     expect(JSON.parse(stdout)).toHaveProperty('name');
   }
 });
