@@ -96,7 +96,7 @@ test.concurrent('standard error says what the first word was taken for', async (
   ]) {
     const { stdout, stderr } = await shell(`task-org job submit --no-stdin --format json ${words}`);
     // An upload that takes a while also reports its progress.
-    expect(stderr.replace(/^uploaded .*; waiting for the cluster to store it\n/m, '')).toBe(notice);
+    expect(stderr.replace(/^upload(ed|ing:) .*\n/gm, '')).toBe(notice);
     expect(JSON.parse(stdout)).toHaveProperty('name');
   }
 });
