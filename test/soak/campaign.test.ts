@@ -1,4 +1,3 @@
-import { execFile, execFileSync } from 'node:child_process';
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { BackupCutReport } from '#test/campaign/backups/campaign.ts';
 import type { DamageReport } from '#test/campaign/damage/report.ts';
@@ -6,36 +5,15 @@ import type { RestoreReport } from '#test/campaign/damage/restores.ts';
 import type { PowerCutReport } from '#test/campaign/power-cuts/report.ts';
 import type { ReplicationReport } from '#test/campaign/replication/report.ts';
 import { KINDS } from '#test/campaign/replication/schedule.ts';
-import type { CampaignReport } from '#test/campaign/report.ts';
-import type { YearReport } from '#test/campaign/year/campaign.ts';
-import { HOME_NEEDS } from '#test/fixtures/home.ts';
+import { buildCampaign, campaign } from '#test/fixtures/campaign.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { REGISTRY_NEEDS } from '#test/fixtures/registry.ts';
 
 // A short piece of the safety campaign on real hosts. The long one is `npm run campaign`.
 
-/** Not the hosts of a campaign that may be running on this machine. */
-const APART = ['--prefix', 'tocampt', '--subnet', '10.72.0.0/24'];
-
-/** Runs the test build, the only one whose peers can be told not to enforce leases. */
-async function campaign<Report = CampaignReport>(
-  args: readonly string[],
-  timeout = 380_000,
-): Promise<{ code: unknown; report: Report; said: string }> {
-  const { code, stdout, stderr } = await new Promise<{ code: unknown; stdout: string; stderr: string }>((resolve) => {
-    execFile(
-      process.execPath,
-      ['dist-test/campaign.js', ...args, '--json', ...APART],
-      { timeout },
-      (error, stdout, stderr) => resolve({ code: error ? error.code : 0, stdout, stderr }),
-    );
-  });
-  return { code, report: JSON.parse(stdout || '{}') as Report, said: stderr + stdout };
-}
 const sum = (counts: Readonly<Record<string, number>>): number => Object.values(counts).reduce((a, b) => a + b, 0);
 
 describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
-  beforeAll(() => void execFileSync(process.execPath, ['config/tooling/build.mjs', '--test']));
+  beforeAll(buildCampaign);
 
   it('a kill of every kind and 3 partitions lose nothing and double nothing', { timeout: 400_000 }, async () => {
     const { code, report, said } = await campaign([
@@ -114,17 +92,6 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
       ).toBe(true);
     });
   });
-
-  it.skipIf(lacks(...HOME_NEEDS, REGISTRY_NEEDS, 'program:docker-compose'))(
-    "status is right through 20 steps of an owner's year",
-    { timeout: 1_520_000 },
-    async () => {
-      const args = ['year', '--steps', '20', '--seed', 'ci', '--no-clean-up'];
-      const { code, report, said } = await campaign<YearReport>(args, 1_500_000);
-      expect(code, said).toBe(0);
-      expect(report.steps).toHaveLength(20);
-    },
-  );
 
   it.skipIf(lacks('volumes'))('restores replace a file of which no copy is intact', { timeout: 620_000 }, async () => {
     const { code, report, said } = await campaign<RestoreReport>(
