@@ -18,6 +18,9 @@ PACKAGES=(
 )
 
 download apt-get install -y -qq --no-install-recommends "${PACKAGES[@]}" >/dev/null
+# Only the program: installing the package would start a server.
+(cd "$work" && download apt-get download -qq prometheus)
+dpkg --fsys-tarfile "$work"/prometheus_*.deb | tar -x -C "$work" ./usr/bin/prometheus
 download micromamba create -q -y -p "$work/soak" --override-channels -c conda-forge 'traefik=3' seaweedfs gitea
 ln -s "$work/soak/bin/traefik" "$work/soak/bin/weed" "$work/soak/bin/gitea" "$work/bin/"
 download config/tooling/build-release.sh "$EARLIER_RELEASES"
