@@ -58,8 +58,12 @@ test.skipIf(lacks('soak', 'volumes'))(
     onTestFinished(() => cluster.dispose());
     const releaseDir = (node: number): string => join(cluster.dir, `release${node}`);
     const [port, dnsPort] = [await freePort(), await freePort()];
+    // A service would otherwise read and create this machine's own file.
+    const config = join(cluster.dir, 'peer.yaml');
+    writeFileSync(config, '{}');
     for (const node of NODES)
       cluster.extras.set(node, {
+        args: ['--config', config],
         programs: install(releaseDir(node), `${VERSION}-a`),
         host: ip(node),
         env: { TASK_ORG_SERVICE: '1', TASKORG_DNS_LISTEN: `${ip(node)}:${dnsPort}`, TASKORG_DNS_FORWARD: 'false' },

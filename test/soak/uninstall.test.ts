@@ -18,9 +18,10 @@ const HOSTS = [1, 2, 3];
 const WAIT_MS = 90_000;
 const ADDRESS = '10.157.0.200';
 const DIST = dirname(peerProgram());
+const MOUNTS = "cut -d' ' -f2,3 /proc/mounts";
 const SNAPSHOT = `
 processes=$(ps -eo stat=,args=); echo "$processes" | grep -vE '^Z|ps -eo|wget|nsenter' | cut -c5- | sort
-cut -d' ' -f2,3 /proc/mounts
+${MOUNTS}
 ip -o link | cut -d' ' -f2; ip -o address | cut -d' ' -f2-7; ip route show table all | grep -v '^local fe80'; ip rule
 nft list tables | grep -v ' raw$'; iptables-save | grep '^-A'
 docker ps -a --format '{{.Names}} {{.State}}'; docker network ls --format '{{.Name}}'
@@ -57,6 +58,8 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:arping'))('task-org uni
   const fleet = fleetOnHosts(lab, () => ['--set', 'allow=/var/lib/mine']);
   const dataDir = `${lab.homeInside}/task-org`;
   const before = new Map<number, string>();
+  /** A host starts with the mounts of other tests, and loses them when those tests end. */
+  const inherited = new Set<string>();
   const acknowledged: string[] = [];
   let cwd: string;
   let writer: Promise<void> | undefined;
@@ -72,7 +75,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:arping'))('task-org uni
   }
   const slotOf = async (task: string) => (await fleet.client(1).request<TaskView>('GET', `/v1/tasks/${task}`)).slots[0];
   const volumes = (host: number) => sh(host, 'docker volume ls -q');
-  const snapshot = (host: number) => sh(host, SNAPSHOT.trim());
+  const snapshot = async (host: number) =>
+    (await sh(host, SNAPSHOT.trim()))
+      .split('\n')
+      .filter((line) => !inherited.has(line))
+      .join('\n');
   const killPeer = (host: number) => sh(host, `cd ${dataDir}/run; kill -9 $(cut -d' ' -f1 boot.lock agent.pid)`);
 
   async function write(): Promise<void> {
@@ -130,6 +137,10 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:arping'))('task-org uni
     writeFileSync(join(cwd, 'key'), 'secret');
     writeFileSync(join(cwd, 'compose.yaml'), JSON.stringify(PROJECT));
     await lab.up();
+    for (const host of [...HOSTS, 4])
+      for (const line of (await sh(host, MOUNTS)).split('\n'))
+        if ([`${tmpdir()}/`, '/run/netns/'].some((dir) => line.startsWith(dir)) && !line.includes(prefix))
+          inherited.add(line);
     for (const host of HOSTS) {
       await lab.loadImage(host, busyboxImage());
       await sh(host, BYSTANDERS);
