@@ -33,7 +33,17 @@ describe.skipIf(lacks('volumes'))('a mass rewrite', { timeout: 600_000 }, () => 
   afterAll(() => cluster.dispose());
 
   it.each(['cluster', 'offsite'])('with history %s is undone by the command in status', async (history) => {
-    const lib = await new Counter(cluster, history).run({ backup: { every: '1s', keep: 2, history } });
+    // The task writes nothing. Its change of a restored, old file would begin an episode, for which the target keeps snapshots.
+    await cluster.fleet.submit({
+      name: history,
+      runtime: 'process',
+      command: ['sleep', '9999'],
+      volumes: ['data:/data'],
+      replication: 'sync',
+      backup: { every: '1s', keep: 2, history },
+    });
+    const lib = new Counter(cluster, history);
+    await cluster.untilRunning(1, history);
     let { primary } = await lib.inSync();
     const photos = (...names: string[]): string => join(lib.dataOn(primary), 'photos', ...names);
     mkdirSync(photos());
@@ -58,6 +68,7 @@ describe.skipIf(lacks('volumes'))('a mass rewrite', { timeout: 600_000 }, () => 
     // The target keeps one snapshot, and the one from before the rewrite.
     expect(await cli('offsite', 'snapshots', 'vault', '-q')).toMatch(/^(\S+\n){2,3}$/);
     await cli(...command.split(' '), '--yes');
+    await cluster.untilRunning(1, history);
     ({ primary } = await lib.inSync());
     expect(checksums(photos())).toBe(good);
     await runOffsite();
