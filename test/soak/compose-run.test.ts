@@ -64,7 +64,8 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:script'))(
       );
       await lab.spawn(1, 'registry', ['docker-registry', 'serve', inside('registry.yml')]);
       const spawn = lab.spawn.bind(lab);
-      lab.spawn = (host, name, command) => spawn(host, name, ['env', '-u', 'TASKORG_IMAGES_REGISTRY', ...command]);
+      lab.spawn = (host, name, command, options) =>
+        spawn(host, name, ['env', '-u', 'TASKORG_IMAGES_REGISTRY', ...command], options);
       await fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
     }, 180_000);
     afterAll(async () => {

@@ -53,8 +53,8 @@ describe.skipIf(lacks('soak', 'lab'))('deploying from CI with a limited token', 
     fleet = fleetOnHosts(lab);
     await lab.up();
     const spawn = lab.spawn.bind(lab);
-    lab.spawn = (host, name, command) =>
-      spawn(host, name, ['env', `TASKORG_API_LISTEN=${lab.address(host)}:7443`, ...command]);
+    lab.spawn = (host, name, command, options) =>
+      spawn(host, name, ['env', `TASKORG_API_LISTEN=${lab.address(host)}:7443`, ...command], options);
     await fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
     await lab.loadImage(RUNNER, busyboxImage());
     await lab.run(RUNNER, ['docker', 'tag', BUSYBOX_IMAGE, 'busybox']);

@@ -31,7 +31,8 @@ it.skipIf(lacks('lab', REGISTRY_NEEDS))('finds newer images in real registries',
   });
   await lab.up();
   const spawn = lab.spawn.bind(lab);
-  lab.spawn = (host, name, command) => spawn(host, name, command, { env: { TASKORG_IMAGES_REGISTRY: 'fallback' } });
+  lab.spawn = (host, name, command, options) =>
+    spawn(host, name, command, { env: { ...options?.env, TASKORG_IMAGES_REGISTRY: 'fallback' } });
   await fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
   await until('version 11', WAIT_MS, async () => (await fleet.client(1).cluster()).version.current >= 11);
   const master = await until('a master', WAIT_MS, () => fleet.master());

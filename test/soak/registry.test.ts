@@ -100,7 +100,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
       // The peers run with the default setting, and find credential helpers in their home directory.
       const spawn = lab.spawn.bind(lab);
       const launch = 'unset TASKORG_IMAGES_REGISTRY DOCKER_CONFIG; PATH=$HOME:$PATH exec "$@"';
-      lab.spawn = (host, name, command) => spawn(host, name, ['sh', '-c', launch, 'sh', ...command]);
+      lab.spawn = (host, name, command, options) => spawn(host, name, ['sh', '-c', launch, 'sh', ...command], options);
       await fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
     });
     afterAll(async () => {

@@ -230,7 +230,8 @@ describe.skipIf(lacks(...NEEDS))('WordPress behind Traefik', { timeout: 300_000 
     await publish('RELEASE=1');
     // The peers run with the default setting, which uses registries.
     const spawn = lab.spawn.bind(lab);
-    lab.spawn = (host, name, command) => spawn(host, name, ['env', '-u', 'TASKORG_IMAGES_REGISTRY', ...command]);
+    lab.spawn = (host, name, command, options) =>
+      spawn(host, name, ['env', '-u', 'TASKORG_IMAGES_REGISTRY', ...command], options);
     await cluster.form();
   }, 300_000);
   afterEach(async ({ task }) => {
