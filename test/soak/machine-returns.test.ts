@@ -1,6 +1,6 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { nodeName } from '#chaos/scenario/fleet.ts';
 import { until } from '#chaos/scenario/until.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
@@ -88,6 +88,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a machine that returns', { tim
     // A copy is compared wherever it was written since its checkpoint, which follows within 30 s.
     await until('the writes are behind a checkpoint', WAIT_MS, async () => (await task())?.data?.verifiedAt);
   }, 600_000);
+  afterEach(async ({ task }) => {
+    if (task.result?.state === 'fail')
+      for (const args of [['status'], ['why', 'library'], ['node', 'ls'], ['events']])
+        console.log(await cli(...args).catch(String));
+  });
   afterAll(async () => {
     fleet.close();
     await lab.down();

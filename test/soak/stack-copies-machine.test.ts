@@ -62,7 +62,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
         containers: "docker ps -a --format '{{.Names}}'",
         volumes: 'docker volume ls -q',
         networks: "docker network ls --format '{{.Name}}'",
-        mounts: "cut -d' ' -f5 /proc/self/mountinfo | grep -e ^/var/lib/ -e ^/run/ | grep -v -e /overlay2/ -e /netns/",
+        mounts: "cut -d' ' -f5 /proc/self/mountinfo | grep -e ^/var/lib/ -e ^/run/ | grep -v -e /overlay -e /netns/",
         rules: `nft -s list ruleset | sed -E 's/10[.](${CONTAINER_NETWORKS.join('|')})[.][0-9]+[.][0-9]+/CONTAINER/g'`,
         links: 'find /var/lib/docker/task-org-subpaths-* -mindepth 1 2>/dev/null || true',
         files: `cd ${dataDir} && find . ${skipped.map((name) => `-path ./${name} -prune -o`).join(' ')} -print | grep -e copy -e copies/ -e volumes/ -e work/ || true`,
