@@ -111,7 +111,7 @@ export const PROJECTS = [
   project('e2e long', GROUP.heavy, { include: filesOf('long'), ...WITHOUT_VITE }),
   project('e2e peers', LIGHT_GROUP, { include: filesOf('peers'), ...WITHOUT_VITE }),
   ...unitProjects('e2e units', LIGHT_GROUP, filesOf('slowUnits')),
-  project('soak', GROUP.soak, { include: inSoak('soak'), maxWorkers: 3 }),
+  project('soak', GROUP.soak, { include: inSoak('soak'), maxWorkers: 2 }),
 ];
 
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.

@@ -85,12 +85,13 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a machine that returns', { tim
     checksums = await inLibrary(first, fill);
     await untilCopiesOn(first, second);
     await cli('backup', 'now', 'library');
+    expect(await holders()).toEqual([second, spare].toSorted());
     // A copy is compared wherever it was written since its checkpoint, which follows within 30 s.
     await until('the writes are behind a checkpoint', WAIT_MS, async () => (await task())?.data?.verifiedAt);
   }, 600_000);
   afterEach(async ({ task }) => {
     if (task.result?.state === 'fail')
-      for (const args of [['status'], ['why', 'library'], ['node', 'ls'], ['events']])
+      for (const args of [['status'], ['why', 'library'], ['backup', 'ls'], ['events']])
         console.log(await cli(...args).catch(String));
   });
   afterAll(async () => {
