@@ -13,7 +13,7 @@ import {
   utimesSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { StoredBytes } from '#ports/chunk-store.ts';
@@ -26,6 +26,15 @@ import { describeTree, never, treesForTest, untilTimesAreOld } from '#test/fixtu
 const MIB = 1024 * 1024;
 const BLOCK = 4096;
 const bytesRead = (): number => Number(/rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'latin1'))?.[1]);
+
+/** What the mount's loop device has delivered. The process's own count includes any code that it loads meanwhile. */
+function bytesReadFrom(mount: string): number {
+  const device = execFileSync('findmnt', ['-no', 'SOURCE', mount], { encoding: 'utf8' }).trim();
+  const [, , sectors] = readFileSync(`/sys/block/${basename(device)}/stat`, 'utf8')
+    .trim()
+    .split(/\s+/);
+  return 512 * Number(sectors);
+}
 
 it('finds exactly the bytes of a file that are outside the written ranges', () => {
   const lengths = fc.array(fc.tuple(fc.nat(4), fc.integer({ min: 1, max: 6 }), fc.nat(40)), { maxLength: 6 });
@@ -93,9 +102,9 @@ async function backedUpVolume(fill: (put: (name: string, bytes: string | Uint8Ar
     const baseline = { root, sinceMs, written: written() };
     await untilTimesAreOld();
     return await mounted(async () => {
-      const readBefore = bytesRead();
+      const readBefore = bytesReadFrom(mount);
       const taken = await trees.capture({ set: 'db.0', parts, previous: root, baseline, ...request }, never);
-      const readBytes = bytesRead() - readBefore;
+      const readBytes = bytesReadFrom(mount) - readBefore;
       if (request.send) return { ...taken, readBytes, isEqual: undefined };
       const copy = mkdtempSync(join(dir, 'copy-'));
       await trees.restore(taken.root, [{ name: 'work', path: copy }], never);
