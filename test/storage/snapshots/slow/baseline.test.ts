@@ -19,6 +19,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { StoredBytes } from '#ports/chunk-store.ts';
 import type { CaptureRequest, Extent } from '#ports/data-trees.ts';
 import { rangesOutside } from '#storage/snapshots/unwritten-pieces.ts';
+import { unmountImage } from '#test/fixtures/loop-mounts.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { bytesOf } from '#test/fixtures/random-trees.ts';
 import { describeTree, never, treesForTest, untilTimesAreOld } from '#test/fixtures/trees.ts';
@@ -27,7 +28,7 @@ const MIB = 1024 * 1024;
 const BLOCK = 4096;
 const bytesRead = (): number => Number(/rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'latin1'))?.[1]);
 
-/** What the mount's loop device has delivered. The process's own count includes any code that it loads meanwhile. */
+/** What the loop device of the mount has delivered. */
 function bytesReadFrom(mount: string): number {
   const device = execFileSync('findmnt', ['-no', 'SOURCE', mount], { encoding: 'utf8' }).trim();
   const [, , sectors] = readFileSync(`/sys/block/${basename(device)}/stat`, 'utf8')
@@ -70,7 +71,7 @@ async function backedUpVolume(fill: (put: (name: string, bytes: string | Uint8Ar
     try {
       return await work();
     } finally {
-      execFileSync('umount', [mount]);
+      await unmountImage(image, mount);
     }
   };
   /** All files get one time, so only their size and content tell them apart. */

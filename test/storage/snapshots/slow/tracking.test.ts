@@ -28,6 +28,7 @@ import * as mounts from '#storage/snapshots/mount-identity.ts';
 import type { Part } from '#storage/snapshots/snapshot-format.ts';
 import { walk } from '#storage/snapshots/reading.ts';
 import { libc } from '#storage/snapshots/system-calls.ts';
+import { unmountImage } from '#test/fixtures/loop-mounts.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { chunksIn } from '#test/fixtures/trees.ts';
 
@@ -291,7 +292,7 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3', 'program:mke2fs'))(
       const { dir, run, isTracked, settle } = await trackedVolume(5, 0, true);
       await settle();
       await run('os.chdir("/")');
-      execFileSync('umount', [join(dir, 'mount')]);
+      await unmountImage(join(dir, 'disk'), join(dir, 'mount'));
       execFileSync('mount', ['-o', 'loop', join(dir, 'disk'), join(dir, 'mount')]);
       await run(`os.chdir("${dir}/mount/volume"); write("unseen")`);
       expect(await isTracked()).toBe(false);
