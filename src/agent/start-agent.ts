@@ -93,6 +93,7 @@ export async function startAgent(
     onAvailable: onHostChanged,
   });
   await peer.driver.ready;
+  peer.driver.post({ type: 'agent-starting', isStarting: true });
   credentials.refresh(peer.driver.peer.state());
   const { clusterId } = credentials.current();
   if (loaded.configFile === serviceConfigFile()) createConfigFile(loaded.configFile);
@@ -158,6 +159,7 @@ export async function startAgent(
   const api = await openApi({ loaded: allowList.loaded, adapters, peer, features, others, exits, notices, log });
   const about = { id: transport.self, clusterId, addresses: transport.addresses() };
   log.info({ ...about, api: api.socketPath, runtimes: runtimes.map((r) => r.kind) }, 'peer is up');
+  peer.driver.post({ type: 'agent-starting', isStarting: false });
   void logLimitations(runtimes, log);
 
   let stopping: Promise<void> | undefined;

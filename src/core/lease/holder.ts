@@ -15,7 +15,7 @@ const RELEASED_KEPT = 1024;
 const RENEW_GAP_MS = 20;
 /** With leases that last this many more renewals, a renewal is `patient`: the master may answer a heartbeat later. */
 const PATIENT_RENEWALS = 3;
-/** An adopted deadline is shortened only this long after the first answer: an agent that has just started is busy. */
+/** An adopted deadline is shortened only this long after the first answer without `keepAdopted`: an agent that has just started is busy. */
 const SETTLE_MS = 1000;
 /** A renewal is late if its answer comes after this share of the time until the replica would be frozen. */
 const LATE_SHARE = 0.5;
@@ -197,13 +197,14 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     )
       return [];
     entry.answeredSeq = acked;
-    settledAt ??= now + SETTLE_MS;
+    if (!keepsAdopted) settledAt ??= now + SETTLE_MS;
     const leaseMs = holderLeaseMs(short ?? ordinary);
     if (now - (awaitedSince ?? now) > LATE_SHARE * fenceAt(leaseMs, short)) lateAt = now;
     const extended = renewal.extension?.keys.has(text) ? renewal.extension.deadline : 0;
     const deadline = monoMs(Math.max(extended, renewal.at + leaseMs));
     const isLater = entry.deadline === undefined || deadline > entry.deadline;
-    const mayShorten = !keepsAdopted && adoptedUntil.has(text) && now >= settledAt && renewal.extension === extension;
+    const isSettled = !keepsAdopted && settledAt !== undefined && now >= settledAt;
+    const mayShorten = isSettled && adoptedUntil.has(text) && renewal.extension === extension;
     if (now >= fenceAt(deadline, short) || !(isLater || mayShorten)) return [];
     adoptedUntil.delete(text);
     const first = entry.deadline === undefined;

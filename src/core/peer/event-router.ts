@@ -222,6 +222,8 @@ export function createEventRouter(
         return reads.fromClient(event.requestId);
       case 'rejoin':
         return epochs.ordered(event.epochId);
+      case 'agent-starting':
+        return parts.localReplicas.setStarting(event.isStarting);
       case 'depart':
         if (event.kind === 'restart') parts.restartLease.begin();
         return parts.departure.begin(event.kind === 'leave' ? 'restart' : event.kind);

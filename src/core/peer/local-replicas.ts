@@ -60,6 +60,8 @@ export interface LocalReplicas {
   orders(state: ClusterState, orders: Orders, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   /** The majority is unreachable. Replicas found superseded after it returns count as lost, so their data is kept. */
   setAlone(): void;
+  /** While the agent is starting, the deadlines that it has adopted are not shortened. */
+  setStarting(isStarting: boolean): void;
   endCommitted(task: TaskId, slot: number, generation: Generation, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   incidentApplied(report: IncidentReport, now: MonoMs): void;
   /** Stops every replica gracefully, and starts none from now on. */
@@ -116,6 +118,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     createLeaseHolder(options.config.lease, { firstSeq: options.incarnation * SEQS_PER_INCARNATION }),
     { self, config: options.config.lease, isOnlyVoter: options.isOnlyVoter },
   );
+  let isAgentStarting = false;
   let isShuttingDown = false;
   /** Leases that a shutdown does not give back, because their tasks wait for this machine (`onNodeLoss: wait`). */
   let staying: ReadonlySet<string> = new Set();
@@ -319,10 +322,14 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         run(event.type === 'start-failed' && !isUpgraded() ? { ...event, machineFault: false } : event);
       }),
     incidentApplied: (report, at) => incidents.applied(report, at),
+    setStarting: (isStarting) => {
+      isAgentStarting = isStarting;
+    },
     onAck: (from, message, at, wallAt) =>
       turn(at, wallAt, () => {
         // A new release may yet crash, and the rollback takes longer than an ordinary lease.
-        holder.keepAdopted(records !== undefined && trialMsOf(records, self) !== undefined);
+        const isOnTrial = records !== undefined && trialMsOf(records, self) !== undefined;
+        holder.keepAdopted(isAgentStarting || isOnTrial);
         hold(holder.onAck(from, message, now));
       }),
     provenDead: (keys, at, wallAt) =>

@@ -86,6 +86,8 @@ export type PeerEvent =
   /** A batch of client proposals, which are appended, sent and made durable together. */
   | { readonly type: 'client-proposals'; readonly proposals: readonly ClientProposal[] }
   | { readonly type: 'client-read'; readonly requestId: number }
+  /** While the agent opens its services, it may be too busy to renew an ordinary lease. */
+  | { readonly type: 'agent-starting'; readonly isStarting: boolean }
   /** Prepares a clean stop; `leave` follows once the peer `isReadyToLeave`. */
   | { readonly type: 'depart'; readonly kind: DepartureKind }
   /** The answer to `confirm-deadlines`. */
