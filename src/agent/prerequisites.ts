@@ -1,13 +1,13 @@
 import { isIPv4, isIPv6 } from 'node:net';
+import { sendToSupervisor } from '#adapters/boot-probe/ipc-boot-link.ts';
 import { prepareDataDir } from '#adapters/data-dir/data-dir.ts';
 import { listenError } from '#adapters/host/listen-error.ts';
 import { retryWhileTemporary } from '#adapters/host/start-wait.ts';
-import type { AgentToBoot } from '#model/boot-protocol.ts';
 import type { LoadedSettings } from './settings.ts';
 
 /** For the service manager's status. It also shows the supervisor that the agent does not hang. */
 export function reportWait(condition: string): void {
-  if (process.connected) process.send?.({ type: 'waiting', condition } satisfies AgentToBoot);
+  sendToSupervisor({ type: 'waiting', condition });
 }
 
 /** Returns the error if this machine lacks the address. The transport reports any other one. */

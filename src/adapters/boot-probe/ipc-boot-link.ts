@@ -20,8 +20,13 @@ const REGISTER_TIMEOUT_MS = 2_000;
 
 /** The part of `process` that a child with an IPC channel has. */
 export interface IpcChannel extends EventEmitter {
-  send?(message: unknown): boolean;
+  send?(message: unknown, onSent: () => void): boolean;
   readonly connected?: boolean;
+}
+
+/** A write to a supervisor that has just died fails. The `disconnect` event reports that, so the callback ignores it. */
+export function sendToSupervisor(message: AgentToBoot, channel: IpcChannel = process as IpcChannel): void {
+  if (channel.connected === true) channel.send?.(message, () => {});
 }
 
 export type BootFacts = Omit<Extract<BootToAgent, { type: 'hello' }>, 'type' | 'version' | 'registry'>;
@@ -107,7 +112,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
         reject(new TaskOrgError('wrong_version', text, { hint: 'restart the whole peer after an update' }));
       };
       channel.on('message', listen);
-      channel.send?.({ type: 'attach', stopAllowanceMs: options.stopAllowanceMs } satisfies AgentToBoot);
+      sendToSupervisor({ type: 'attach', stopAllowanceMs: options.stopAllowanceMs }, channel);
     });
   }
 
@@ -198,7 +203,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   }
 
   #send(message: AgentToBoot): void {
-    if (this.#channel.connected === true) this.#channel.send?.(message);
+    sendToSupervisor(message, this.#channel);
   }
 
   #receive(message: BootToAgent): void {

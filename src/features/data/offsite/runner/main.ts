@@ -29,7 +29,7 @@ function setNiceness(niceness: number): void {
 }
 
 const endGroup = (): void => void process.kill(-process.pid, 'SIGKILL');
-const send = (message: FromRunner): void => void process.send?.(message);
+const send = (message: FromRunner): void => void process.send?.(message, () => {});
 
 const calls = new PendingRequests<void>();
 const questions = new PassThrough({ objectMode: true });
