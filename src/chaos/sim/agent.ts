@@ -24,6 +24,8 @@ export class SimAgent {
   peer: Peer | undefined;
   /** Another one after every start and end: what an earlier life left under way comes to nothing. */
   life = 0;
+  /** How long the agent takes to open its services. */
+  startMs = 500;
   #writer: DiskWriter | undefined;
   readonly #queue: { readonly event: PeerEvent; readonly life: number }[] = [];
   #posting = false;
@@ -55,9 +57,19 @@ export class SimAgent {
     // The real agent says nothing until this is durable.
     machine.disk.local.set('incarnation', String(options.incarnation));
     this.peer = createPeer(options, machine.now());
+    if (options.adoptedLeases.length > 0) this.#openServices(life);
     machine.post({ type: 'host-facts', head: world.hostFacts(machine) });
     if (machine.engine.up) machine.engine.list();
     this.#loadLoop(life);
+  }
+
+  /** This concerns only adopted leases, which the core does not shorten meanwhile. */
+  #openServices(life: number): void {
+    const machine = this.#machine;
+    machine.post({ type: 'agent-starting', isStarting: true });
+    machine.after(this.startMs, () => {
+      if (this.life === life) machine.post({ type: 'agent-starting', isStarting: false });
+    });
   }
 
   /** Reads the disk back. The seeds are the machines that were there before this one. */

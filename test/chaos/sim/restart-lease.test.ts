@@ -67,16 +67,15 @@ test('a second restart before the leases are ordinary again freezes nothing', ()
 test('an agent that is too busy to renew while it starts freezes nothing, and shortens its leases afterwards', () => {
   const { world, follower, starts, wait, records, isolate } = cluster(3, false);
   const stopped = follower.peer;
+  follower.agent.startMs = 11_100;
   stopCleanly(follower, 'restart', 2000);
   while (follower.peer === stopped || follower.peer === undefined) wait(10);
-  follower.post({ type: 'agent-starting', isStarting: true });
   wait(4000);
   isolate(follower);
   wait(4000);
   world.network.heal();
   wait(3000);
   expect([world.tally.leaseExpiries, starts.length, records()]).toEqual([0, 0, 1]);
-  follower.post({ type: 'agent-starting', isStarting: false });
   wait(3000);
   expect([world.tally.leaseExpiries, starts.length, records()]).toEqual([0, 0, 0]);
 });
