@@ -81,11 +81,14 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a machine that returns', { tim
     first = hostOf(primary);
     second = hostOf(inSync.find((name) => name !== primary));
     spare = HOSTS.find((host) => host !== first && host !== second) as number;
+    // A backup that begins on a small volume is also stored on the task's machine, where it stays for ten minutes.
+    // The first one must therefore be over before the library arrives.
+    await until('the first backup is on every machine', WAIT_MS, async () => (await holders())?.length === 3);
     const fill = `head -c ${LIBRARY_BYTES} /dev/urandom | split -b 4M - photo-; sync -f .; sha256sum photo-*`;
     checksums = await inLibrary(first, fill);
     await untilCopiesOn(first, second);
     await cli('backup', 'now', 'library');
-    expect(await holders()).toEqual([second, spare].toSorted());
+    expect(await holders(), await cli('backup', 'ls')).toEqual([second, spare].toSorted());
     // A copy is compared wherever it was written since its checkpoint, which follows within 30 s.
     await until('the writes are behind a checkpoint', WAIT_MS, async () => (await task())?.data?.verifiedAt);
   }, 600_000);
