@@ -14,6 +14,9 @@ has_packages() {
     process.exitCode = Object.entries(theirs).every(isSame) ? 0 : 1;' "$PWD" "$root"
 }
 
+# True if the programs of the release in this directory are to be built.
+is_wanted() { [[ -z $only || $1 == */"$only" ]]; }
+
 build() {
   local dir=$1 commit=$2
   [ -e "$dir/dist/agent.js" ] && return
@@ -21,14 +24,16 @@ build() {
   git -C "$root" archive "$commit" | tar -x -C "$dir"
   cd "$dir"
   rm -rf node_modules
-  if has_packages; then
+  if ! has_packages; then
+    npm ci --ignore-scripts --prefer-offline --no-audit --no-fund
+  elif is_wanted "$dir"; then
     mkdir node_modules
     # Hard links cannot cross file systems.
     cp -al "$root"/node_modules/* node_modules 2>/dev/null || cp -a "$root"/node_modules/* node_modules
   else
-    npm ci --ignore-scripts --prefer-offline --no-audit --no-fund
+    ln -s "$root/node_modules" node_modules
   fi
-  if [[ -z $only || $dir == */"$only" ]]; then node config/tooling/build.mjs; fi
+  if is_wanted "$dir"; then node config/tooling/build.mjs; fi
 }
 
 builds=()
