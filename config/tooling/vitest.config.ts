@@ -20,7 +20,6 @@ const FOLDERS = {
   timed: '{adapters/docker,adapters/host,boot,contract/servers,integration/libp2p}',
   alone: 'integration',
   processes: '{contract,e2e/quick}',
-  home: 'e2e/home',
   hosts: 'e2e/{hosts,web}',
   long: 'e2e/long',
   peers: 'e2e',
@@ -54,9 +53,9 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 const WITHOUT_VITE: Options = { deps: {}, experimental: { viteModuleRunner: false, nodeLoader: false } };
 
 /** The groups of files, in the order in which they run. */
-const GROUP = { units: 0, processes: 1, timed: 2, alone: 3, home: 4, heavy: 5, light: 6, soak: 7 };
+const GROUP = { units: 0, processes: 1, timed: 2, alone: 3, heavy: 4, light: 5, soak: 6 };
 
-/** The other clusters and the slow unit tests. The soak's versions of them are heavier, so there they get a processor each. */
+/** The other clusters, the simulations and the slow unit tests. The soak's versions of them are heavier, so there they get a processor each. */
 const LIGHT_GROUP = isSoak ? GROUP.heavy : GROUP.light;
 
 /** The files of one group run side by side, in the order of their projects' names, and the groups one after another.
@@ -105,11 +104,10 @@ export const PROJECTS = [
   project('quick processes', GROUP.processes, { include: filesOf('processes') }),
   project('e2e timed', GROUP.timed, { include: filesOf('timed') }),
   project('e2e alone', GROUP.alone, { include: [...filesOf('alone'), ...inSoak('soakAlone')], maxWorkers: 1 }),
-  project('e2e home', GROUP.home, { include: filesOf('home'), ...WITHOUT_VITE }),
-  ...unitProjects('e2e simulations', GROUP.home, filesOf('simulations')),
   project('e2e hosts', GROUP.heavy, { include: filesOf('hosts'), ...WITHOUT_VITE }),
   project('e2e long', GROUP.heavy, { include: filesOf('long'), ...WITHOUT_VITE }),
   project('e2e peers', LIGHT_GROUP, { include: filesOf('peers'), ...WITHOUT_VITE }),
+  ...unitProjects('e2e simulations', LIGHT_GROUP, filesOf('simulations')),
   ...unitProjects('e2e units', LIGHT_GROUP, filesOf('slowUnits')),
   project('soak', GROUP.soak, { include: inSoak('soak'), maxWorkers: 2 }),
 ];

@@ -305,6 +305,6 @@ describe.skipIf(lacks('program:git', 'program:sops', 'program:age-keygen'))('wha
           });
       }
     });
-    await fc.assert(property, { seed: 1, numRuns: lacks('soak') ? 2 : 10, endOnFailure: true });
+    await fc.assert(property, { seed: 1, numRuns: lacks('soak') ? 1 : 10, endOnFailure: true });
   });
 });

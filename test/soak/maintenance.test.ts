@@ -4,7 +4,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
-import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // One exclusive task, from a single machine to a shutdown. It logs each start with what it finds in its volume.
 // Each tick is the number of the start that wrote it.
@@ -51,7 +50,7 @@ test('the only machine runs its task without its peer, and through a join', asyn
   expect(lines('starts')).toHaveLength(1);
 });
 
-test.skipIf(lacks('soak'))('a peer restart of 20 s keeps the same process running', async () => {
+test('a peer restart of 20 s keeps the same process running', async () => {
   await cluster.stop(1);
   await sleep(20_000);
   await ticks(10);
@@ -61,7 +60,7 @@ test.skipIf(lacks('soak'))('a peer restart of 20 s keeps the same process runnin
   expect(lines('starts')).toHaveLength(1);
 });
 
-test.skipIf(lacks('soak'))('if the peer stays away, its task is fenced before the other machine runs it', async () => {
+test('if the peer stays away, its task is fenced before the other machine runs it', async () => {
   await expect.poll(async () => (await cluster.cli(2, ['backup', 'ls', 'db'])).stdout).toContain('node2');
   await cluster.stop(1);
   await until('node2 starts it', RESTART_WAIT_MS + WAIT_MS, () => lines('starts').length > 1);
@@ -74,7 +73,7 @@ test.skipIf(lacks('soak'))('if the peer stays away, its task is fenced before th
 
 test('a shutdown passes on the vote, and what the task wrote while it stopped', async () => {
   const starts = lines('starts').length;
-  const dataDir = cluster.dataDir(lacks('soak') ? 1 : 2);
+  const dataDir = cluster.dataDir(2);
   expect(await cluster.attempt(dataDir, ['--shutdown'])).toMatchObject({ code: 0 });
   await until('it starts again', WAIT_MS, () => lines('starts').length > starts);
   expect(lines('starts').slice(starts)).toEqual(['start saved']);

@@ -5,7 +5,6 @@ import { decodeToken } from '#model/token.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { UNHURRIED, withEnvironment } from '#test/fixtures/environment.ts';
-import { lacks } from '#test/fixtures/prerequisites.ts';
 
 async function startUnhurried(peers: number): Promise<TestCluster> {
   const cluster = await withEnvironment(UNHURRIED, () => TestCluster.start(peers));
@@ -59,7 +58,7 @@ describe('an agent that is killed', () => {
     expect(cluster.peer(2).text.match(/"agent started"/g)).toHaveLength(2);
   });
 
-  test.skipIf(lacks('soak'))('three more times in a row: still nothing has moved', async () => {
+  test('three more times in a row: still nothing has moved', async () => {
     const before = (await cluster.untilRunning(1, 'sole')).slots[0];
     for (let round = 0; round < 3; round += 1) {
       const incarnation = (await cluster.node(1, 2))?.incarnation ?? 0;
@@ -78,7 +77,7 @@ describe('an agent that is killed', () => {
   });
 });
 
-describe.skipIf(lacks('soak'))('a machine whose clock is an hour off', () => {
+describe('a machine whose clock is an hour off', () => {
   let cluster: TestCluster;
   const env = (offsetMs: number): Readonly<Record<string, string>> => {
     const file = join(cluster.dir, `clock${offsetMs}.mjs`);

@@ -9,7 +9,6 @@ import type { DeviceView, IssuedToken, SignInLink } from '#features/cluster/api-
 import { appCode } from '#test/fixtures/authenticator.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
-import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // One peer for all tests, in order.
 
@@ -205,24 +204,21 @@ describe('a second factor', () => {
     expect((await signIn('careful')).name).toBe('careful');
   });
 
-  it.skipIf(lacks('soak'))(
-    'stops guessing, outlasts a new password and new keys, and is reset from a terminal',
-    async () => {
-      const { secret, recoveryCodes } = await enrol('forgetful');
-      for (let i = 0; i < 20; i++) expect(await refusal('forgetful', { otp: 'x' })).toBe('forbidden');
-      expect(await refusal('forgetful', { otp: appCode(secret, 1) })).toBe('rate_limited');
-      expect((await signIn('forgetful', { otp: recoveryCodes[0] })).name).toBe('forgetful');
-      for (const line of ['user passwd forgetful --password-stdin', 'cluster rotate-keys --yes'])
-        expect(await run(line)).toMatchObject({ code: 0 });
-      expect(await refusal('forgetful', {})).toBe('unauthorized');
-      const session = await signIn('forgetful', { otp: appCode(secret, 1) });
-      expect(session.name).toBe('forgetful');
-      expect((await run('user ls')).stdout).toMatch(/forgetful .* yes/);
-      await run('user reset-2fa forgetful');
-      await expect(as(session).whoami()).rejects.toMatchObject({ code: 'unauthorized' });
-      expect((await signIn('forgetful')).name).toBe('forgetful');
-    },
-  );
+  it('stops guessing, outlasts a new password and new keys, and is reset from a terminal', async () => {
+    const { secret, recoveryCodes } = await enrol('forgetful');
+    for (let i = 0; i < 20; i++) expect(await refusal('forgetful', { otp: 'x' })).toBe('forbidden');
+    expect(await refusal('forgetful', { otp: appCode(secret, 1) })).toBe('rate_limited');
+    expect((await signIn('forgetful', { otp: recoveryCodes[0] })).name).toBe('forgetful');
+    for (const line of ['user passwd forgetful --password-stdin', 'cluster rotate-keys --yes'])
+      expect(await run(line)).toMatchObject({ code: 0 });
+    expect(await refusal('forgetful', {})).toBe('unauthorized');
+    const session = await signIn('forgetful', { otp: appCode(secret, 1) });
+    expect(session.name).toBe('forgetful');
+    expect((await run('user ls')).stdout).toMatch(/forgetful .* yes/);
+    await run('user reset-2fa forgetful');
+    await expect(as(session).whoami()).rejects.toMatchObject({ code: 'unauthorized' });
+    expect((await signIn('forgetful')).name).toBe('forgetful');
+  });
 
   it('is not left to a new user of the same name', async () => {
     await enrol('lodger');

@@ -27,7 +27,7 @@ import { anyLargeTree, makeTree } from '#test/fixtures/random-trees.ts';
 import { chunksIn, describeTree, never, treesForTest } from '#test/fixtures/trees.ts';
 
 const MIB = 1024 * 1024;
-const fixture = (name: string): string => fileURLToPath(new URL(`../../../fixtures/${name}`, import.meta.url));
+const fixture = (name: string): string => fileURLToPath(new URL(`../fixtures/${name}`, import.meta.url));
 
 /** An access list that lets one more user read. */
 function readableBy(uid: number): Buffer {

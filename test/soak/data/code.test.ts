@@ -56,9 +56,9 @@ describe.skipIf(lacks('sandbox', 'program:g++', 'program:python3'))('compile-and
 
   it.skipIf(lacks('jdk'))('tells the JVM its limits', () => expectRealLimits(at(1), GARBAGE.java));
 
-  it.skipIf(lacks('soak', 'file:/usr/bin/node'))('tells Node its limits', () => expectRealLimits(at(1), GARBAGE.node));
+  it.skipIf(lacks('file:/usr/bin/node'))('tells Node its limits', () => expectRealLimits(at(1), GARBAGE.node));
 
-  it.skipIf(lacks('soak', 'jdk'))('names the memory limit when the heap is full', async () => {
+  it.skipIf(lacks('jdk'))('names the memory limit when the heap is full', async () => {
     const text = 'class Hog { public static void main(String[] a) { var all = new long[1 << 28]; } }';
     const run = await at(1).run({
       source: { name: 'Hog.java', text },
