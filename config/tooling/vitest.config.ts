@@ -20,8 +20,8 @@ const FOLDERS = {
   timed: '{adapters/docker,adapters/host,boot,contract/servers,integration/libp2p}',
   alone: 'integration',
   processes: '{contract,e2e/quick}',
-  hosts: 'e2e/{hosts,web}',
-  long: 'e2e/long',
+  hosts: 'e2e/hosts',
+  long: 'e2e/{long,web}',
   peers: 'e2e',
   quickUnits: '**',
 };
@@ -104,6 +104,7 @@ export const PROJECTS = [
   project('quick processes', GROUP.processes, { include: filesOf('processes') }),
   project('e2e timed', GROUP.timed, { include: filesOf('timed') }),
   project('e2e alone', GROUP.alone, { include: [...filesOf('alone'), ...inSoak('soakAlone')], maxWorkers: 1 }),
+  // The labs take longest, so their project starts first.
   project('e2e hosts', GROUP.heavy, { include: filesOf('hosts'), ...WITHOUT_VITE }),
   project('e2e long', GROUP.heavy, { include: filesOf('long'), ...WITHOUT_VITE }),
   project('e2e peers', LIGHT_GROUP, { include: filesOf('peers'), ...WITHOUT_VITE }),
