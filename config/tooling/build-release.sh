@@ -2,7 +2,7 @@
 # Builds every earlier release from git history into DIRECTORY/VERSION, for the upgrade tests. Usage: build-release.sh DIRECTORY [VERSION]
 # With a version, the other releases get only their source and their packages.
 set -euo pipefail
-RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829 0.5.0=d39e64c7 0.6.0=fd3b14fb 0.7.0=ca34ce7a)
+RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829 0.5.0=d39e64c7 0.6.0=fd3b14fb 0.7.0=ca34ce7a 0.8.0=f119c56d)
 root=$(cd "$(dirname "$0")/../.." && pwd)
 only=${2:-}
 

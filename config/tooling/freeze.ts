@@ -5,14 +5,7 @@ import { RELEASED } from '#model/released/commands.ts';
 import { VERSION } from '#model/version.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
 import { currentCommandLine } from './command-line.ts';
-import {
-  breakingChanges,
-  FROZEN_FILE,
-  frozenText,
-  REWORDED_FILE,
-  readFrozen,
-  readReworded,
-} from './frozen-command-line.ts';
+import { breakingChanges, FROZEN_FILE, frozenText, readFrozen, readUnreleasedChanges } from './frozen-command-line.ts';
 import { currentSchemas, frozenSource } from './schema-set.ts';
 
 const DIRECTORY = 'src/model/released';
@@ -22,14 +15,12 @@ const [last, commands] = [readFrozen(), await currentCommandLine()];
 const problems =
   last.release === VERSION
     ? [`release ${VERSION} is frozen already; raise the package's version`]
-    : breakingChanges(last.commands, commands, readReworded());
+    : breakingChanges(last.commands, commands, readUnreleasedChanges());
 if (problems.length > 0) {
   process.stderr.write(`${problems.join('\n')}\nnothing was frozen\n`);
   process.exit(1);
 }
-// It accepts all that the last release did, so it replaces that file.
 writeFileSync(FROZEN_FILE, frozenText({ release: VERSION, commands }));
-writeFileSync(REWORDED_FILE, '{}\n');
 process.stdout.write(`wrote ${FROZEN_FILE}\n`);
 
 if (existsSync(`${DIRECTORY}/${file}`)) process.stdout.write(`records version ${RECORDS_VERSION} is frozen already\n`);

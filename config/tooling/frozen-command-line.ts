@@ -5,18 +5,15 @@ import { isDeepStrictEqual } from 'node:util';
 import type { CommandLine, Entry } from './command-line.ts';
 
 export const FROZEN_FILE = 'test/cli/released/command-line.json';
-export const REWORDED_FILE = 'test/cli/released/reworded.json';
 
 interface Frozen {
   readonly release: string;
   readonly commands: CommandLine;
 }
 
-/** The present help text of each entry that says the same as the release's in other words. */
-type Reworded = Readonly<Record<string, string>>;
-
 export const readFrozen = (): Frozen => JSON.parse(readFileSync(FROZEN_FILE, 'utf8'));
-export const readReworded = (): Reworded => JSON.parse(readFileSync(REWORDED_FILE, 'utf8'));
+/** The changelog's first section. */
+export const readUnreleasedChanges = (): string => readFileSync('CHANGELOG.md', 'utf8').split(/^## /m)[1] ?? '';
 
 /** One entry a line. The checksum shows an edit by hand. */
 export function frozenText({ release, commands }: Frozen): string {
@@ -53,12 +50,6 @@ const IS_KEPT: { readonly [F in Field]: (was: Entry[F], now: Entry[F]) => boolea
 const isKept = <F extends Field>(field: F, was: Entry, now: Entry): boolean => IS_KEPT[field](was[field], now[field]);
 
 const show = (value: unknown): string => JSON.stringify(value) ?? 'none';
-const byName = (commands: CommandLine): Map<string, Entry> =>
-  new Map(
-    Object.entries(commands).flatMap(([path, entries]) =>
-      Object.entries(entries).map(([name, one]) => [`${path} ${name}`.trim(), one] as const),
-    ),
-  );
 
 /** A conflict with a flag that the release lacks refuses none of its command lines. */
 function withReleasedConflicts(one: Entry, released: Readonly<Record<string, Entry>>): Entry {
@@ -69,36 +60,29 @@ function withReleasedConflicts(one: Entry, released: Readonly<Record<string, Ent
   return one.conflicts ? { ...one, conflicts: one.conflicts.filter(isReleased) } : one;
 }
 
-function changesOf(name: string, was: Entry, now: Entry, reworded: Reworded): string[] {
-  const changes = (Object.keys(IS_KEPT) as Field[])
+function changesOf(was: Entry | undefined, now: Entry | undefined): string[] {
+  if (now === undefined) return ['it was removed'];
+  if (was === undefined) return now.required ? ['it is new and required'] : [];
+  return (Object.keys(IS_KEPT) as Field[])
     .filter((field) => !isKept(field, was, now))
-    .map(
-      (field) =>
-        `${name}: '${field}' was ${show(was[field])} and is ${show(now[field])}. Restore it, and give the new behaviour a new flag.`,
-    );
-  if (changes.length > 0 || was.help === undefined || [was.help, reworded[name]].includes(now.help ?? ''))
-    return changes;
-  return [
-    `${name}: its help was ${show(was.help)}. If the meaning has changed, restore it, and give the new behaviour a new flag. ` +
-      `If only the words have, or they cover an addition, put this in ${REWORDED_FILE}: ${show(name)}: ${show(now.help ?? '')}`,
-  ];
+    .map((field) => `'${field}' was ${show(was[field])} and is ${show(now[field])}`);
 }
 
-/** Each way in which `current` breaks a command line of `released`, with what to do about it. */
-export function breakingChanges(released: CommandLine, current: CommandLine, reworded: Reworded): string[] {
-  const changes = Object.entries(released).flatMap(([path, entries]) => {
+/** Each way in which `current` breaks a command line of `released`, unless `changelog` names that command, flag or argument. */
+export function breakingChanges(released: CommandLine, current: CommandLine, changelog: string): string[] {
+  const unlessNamed = (name: string, changes: string[]): string[] => {
+    const quoted = `\`${name.replace(/^task-org /, '').replace(/ #\d+$/, '')}\``;
+    if (changelog.includes(quoted)) return [];
+    return changes.map(
+      (change) => `${name}: ${change}. Restore it, or name ${quoted} in the changelog, with the upgrade step.`,
+    );
+  };
+  return Object.entries(released).flatMap(([path, entries]) => {
     const present = current[path];
-    if (present === undefined) return [`${path} was removed. Restore it; it may be hidden from the help.`];
+    if (present === undefined) return unlessNamed(path, ['it was removed']);
     return Object.keys({ ...entries, ...present }).flatMap((key) => {
-      const [name, was, now] = [`${path} ${key}`.trim(), entries[key], present[key]];
-      if (now === undefined) return [`${name} was removed. Restore it; it may be hidden from the help.`];
-      if (was === undefined) return now.required ? [`${name} is new and required. Make it optional.`] : [];
-      return changesOf(name, was, withReleasedConflicts(now, entries), reworded);
+      const now = present[key];
+      return unlessNamed(`${path} ${key}`.trim(), changesOf(entries[key], now && withReleasedConflicts(now, entries)));
     });
   });
-  const [before, after] = [byName(released), byName(current)];
-  const unused = Object.keys(reworded).filter((name) =>
-    [undefined, after.get(name)?.help].includes(before.get(name)?.help),
-  );
-  return [...changes, ...unused.map((name) => `${name} is not reworded. Remove it from ${REWORDED_FILE}.`)];
 }

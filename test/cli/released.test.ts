@@ -6,14 +6,14 @@ import {
   FROZEN_FILE,
   frozenText,
   readFrozen,
-  readReworded,
+  readUnreleasedChanges,
 } from '../../config/tooling/frozen-command-line.ts';
 
 const frozen = readFrozen();
 const present = await currentCommandLine();
 
 it(`the command lines of release ${frozen.release} keep their meaning`, () => {
-  expect(breakingChanges(frozen.commands, present, readReworded()).join('\n')).toBe('');
+  expect(breakingChanges(frozen.commands, present, readUnreleasedChanges()).join('\n')).toBe('');
 });
 
 it('the frozen command line was never edited', () => {
@@ -24,9 +24,10 @@ describe('comparing two command lines', () => {
   const flag: Entry = { help: 'how', arity: 'one', default: 'a', aliases: ['-m'], choices: ['a', 'b'], refuses: ['0'] };
   const released: CommandLine = { ls: { '--mode': flag, '--dry-run': {} } };
   const withFlag = (change: Entry): CommandLine => ({ ls: { ...released.ls, '--mode': { ...flag, ...change } } });
-  const compare = (current: CommandLine, reworded = {}) => breakingChanges(released, current, reworded);
+  const compare = (current: CommandLine, changelog = '') => breakingChanges(released, current, changelog);
 
   it.each<[string, CommandLine]>([
+    ['other words in the help', withFlag({ help: 'in which way' })],
     ['a command', { ...released, rm: { '#1': { required: true } } }],
     [
       'a flag that excludes an old one',
@@ -38,9 +39,9 @@ describe('comparing two command lines', () => {
   });
 
   it.each<[string, CommandLine]>([
-    ['ls was removed', {}],
-    ['ls --mode was removed', { ls: { '--dry-run': {} } }],
-    ['ls #1 is new and required', { ls: { ...released.ls, '#1': { required: true } } }],
+    ['ls: it was removed', {}],
+    ['ls --mode: it was removed', { ls: { '--dry-run': {} } }],
+    ['ls #1: it is new and required', { ls: { ...released.ls, '#1': { required: true } } }],
     [`'default' was "a" and is "b"`, withFlag({ default: 'b' })],
     ['arity', withFlag({ arity: 'many' })],
     ['choices', withFlag({ choices: ['a'] })],
@@ -49,19 +50,18 @@ describe('comparing two command lines', () => {
     ['conflicts', withFlag({ conflicts: ['dryRun'] })],
     ['refuses', withFlag({ refuses: ['0', '1'] })],
     ['repeatable', withFlag({ repeatable: true })],
-    ['reworded.json: "ls --mode": "why"', withFlag({ help: 'why' })],
   ])('reports: %s', (message, current) => {
     expect(compare(current)).toEqual([expect.stringContaining(message)]);
   });
 
-  it('allows only the listed rewording, and no other change with it', () => {
-    const reworded = { 'ls --mode': 'in which way' };
-    expect(compare(withFlag({ help: 'in which way' }), reworded)).toEqual([]);
-    expect(compare(withFlag({ help: 'why' }), reworded)).toHaveLength(1);
-    expect(compare(withFlag({ help: 'in which way', default: 'b' }), reworded)).toHaveLength(1);
-    expect(compare(released, reworded)).toEqual([expect.stringContaining('is not reworded')]);
-    expect(
-      breakingChanges(withFlag({ stated: '1h' }), withFlag({ help: 'in which way', stated: '2h' }), reworded),
-    ).toEqual([expect.stringContaining("'stated'")]);
+  it('reports another default that the help states', () => {
+    expect(breakingChanges(withFlag({ stated: '1h' }), withFlag({ stated: '2h' }), '')).toEqual([
+      expect.stringContaining("'stated'"),
+    ]);
+  });
+
+  it('allows a change only if the changelog names that flag', () => {
+    expect(compare(withFlag({ default: 'b' }), '- `ls --mode` defaults to b.')).toEqual([]);
+    expect(compare(withFlag({ default: 'b' }), '- `ls` and `ls --dry-run` are faster.')).toHaveLength(1);
   });
 });

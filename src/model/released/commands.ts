@@ -14,6 +14,7 @@ import { version10 } from './v10.ts';
 import { version11 } from './v11.ts';
 import { version12 } from './v12.ts';
 import { version13 } from './v13.ts';
+import { version14 } from './v14.ts';
 
 // The schemas of each released records version, frozen. Checking a command against them finds every new command, new field and
 // raised limit, so none of these needs a version check of its own.
@@ -26,6 +27,7 @@ export const RELEASED: ReadonlyMap<number, () => SchemaSet> = new Map([
   [11, version11],
   [12, version12],
   [13, version13],
+  [14, version14],
 ]);
 
 // Built and compiled on first use, which never comes in a cluster at the current version.

@@ -11,15 +11,15 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { releaseDist } from '#test/fixtures/releases.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
-// A cluster of release 0.1.0 is upgraded one peer at a time; each test continues from the one before.
+// A cluster of release 0.8.0 is upgraded one peer at a time; each test continues from the one before.
 //   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run test:e2e -- upgrade
 
-const released = releaseDist('0.1.0');
+const released = releaseDist('0.8.0');
 
 // The release refuses variables that it does not know.
 const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined };
 
-describe.skipIf(lacks('release'))('an upgrade from 0.1.0', () => {
+describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
   let cluster: TestCluster;
   let releasedBackup: string;
   beforeAll(async () => {
@@ -56,7 +56,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.1.0', () => {
     writeFileSync(await rowsFile(cluster), 'written before the upgrade');
     // A task of its own, so that no later backup displaces this one.
     await cluster.fleet.submit(sleeper('archive', { ...withData, backup: { every: '1h', copies: 2 } }));
-    writeFileSync(await rowsFile(cluster, 'archive'), 'backed up by 0.1.0');
+    writeFileSync(await rowsFile(cluster, 'archive'), 'backed up by 0.8.0');
     await releasedCli(1, 'backup', 'now', 'archive');
     const { items } = await cluster.call<{ items: BackupView[] }>(1, 'GET', '/v1/backups?task=archive');
     releasedBackup = items.find((one) => one.newest)?.id ?? 'none';
@@ -87,7 +87,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.1.0', () => {
     await cluster.fleet.submit(sleeper('meanwhile'));
     await cluster.untilRunning(1, 'meanwhile');
     expect((await cluster.cluster(1)).version).toMatchObject({
-      current: 7,
+      current: 14,
       waitingFor: expect.arrayContaining(['node3']),
     });
     await cluster.restart(3);
@@ -111,7 +111,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.1.0', () => {
   test('a backup that the release took restores', async () => {
     writeFileSync(await rowsFile(cluster, 'archive'), 'overwritten');
     expect(await cluster.cli(1, ['backup', 'restore', 'archive', releasedBackup, '--yes'])).toMatchObject({ code: 0 });
-    expect(readFileSync(await rowsFile(cluster, 'archive'), 'utf8')).toBe('backed up by 0.1.0');
+    expect(readFileSync(await rowsFile(cluster, 'archive'), 'utf8')).toBe('backed up by 0.8.0');
   });
 
   test('the released client drives the upgraded peers', async () => {

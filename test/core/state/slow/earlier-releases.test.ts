@@ -14,6 +14,7 @@ import { version10 } from '#model/released/v10.ts';
 import { version11 } from '#model/released/v11.ts';
 import { version12 } from '#model/released/v12.ts';
 import { version13 } from '#model/released/v13.ts';
+import { version14 } from '#model/released/v14.ts';
 import { version8 } from '#model/released/v8.ts';
 import { version9 } from '#model/released/v9.ts';
 import { REPLICATION_VERSION } from '#model/task-replication.ts';
@@ -29,6 +30,7 @@ const FROZEN = [
   ['0.5.0', version11],
   ['0.6.0', version12],
   ['0.7.0', version13],
+  ['0.8.0', version14],
 ] as const;
 
 describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 }, (release, frozen) => {
