@@ -6,14 +6,14 @@ import { printWarnings } from './output.ts';
 
 export const YES_TO_LOSS = 'do not ask before history is lost';
 
-/** Prints the warnings, if there are any, and asks at a terminal. A script goes on. Throws refused for no. */
+/** Prints the warnings, if there are any, and asks. Throws refused for no, and in a script without `yes`. */
 export async function warnAndAsk(
   warnings: readonly string[],
   question: string,
   yes: boolean | undefined,
 ): Promise<void> {
   for (const warning of warnings) printWarnings([warning]);
-  if (warnings.length > 0 && process.stdin.isTTY) await confirm(question, yes);
+  if (warnings.length > 0) await confirm(question, yes);
 }
 
 /**

@@ -112,7 +112,7 @@ async function measureOffsite({ app, fleet, lab, meter }: Library): Promise<void
   await app.upload();
   await meter.count('off-site run with a new photo', () => app.taskOrg('offsite', 'now', 'disk'));
   await untilEnded();
-  await app.taskOrg('offsite', 'rm', 'disk');
+  await app.taskOrg('offsite', 'rm', '--yes', 'disk');
   rmSync(outside, { recursive: true });
 }
 

@@ -198,7 +198,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:docker-compose'))(
       await lab.run(HOME, ['docker', 'network', 'create', 'back']);
       await dockerCompose('edge', 'up', '-d');
       await expectConnected('two');
-      await taskOrg(1, 'node', 'rm', '--force', nodeName(HOME));
+      await taskOrg(1, 'node', 'rm', '--yes', '--force', nodeName(HOME));
       await expect.poll(() => relays(HOME), WAIT).toBe('');
       expect(await up(1, 'two')).toContain(`no machine is named ${nodeName(HOME)}`);
     });

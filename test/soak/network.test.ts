@@ -333,7 +333,7 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
 
     it('leaves nothing on a machine that is removed', async () => {
       await net.useTransport('wireguard');
-      await taskOrg('node', 'rm', '--force', 'node3');
+      await taskOrg('node', 'rm', '--yes', '--force', 'node3');
       const traces =
         '(ip link; ip route; nft list tables; iptables -S; docker network ls; ps ax) | grep -E "t[o]rg|t[a]skorg_|proto 17[4]"';
       await eventually(() => net.sh(3, traces)).toBe('');

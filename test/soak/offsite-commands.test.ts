@@ -124,8 +124,8 @@ describe('task-org offsite', { timeout: 180_000 }, () => {
         expect((await offsite('prune', 's3', ...limited)).code).toBe(1);
         await succeeds('prune', 's3', ...admin);
         expect(await snapshots('s3')).toHaveLength(1);
-        expect(await offsite('update', 's3', '--no-append-only')).toMatchObject({ code: 1 });
-        await succeeds('update', 's3', '--no-append-only', ...admin);
+        expect(await offsite('update', 's3', '--yes', '--no-append-only')).toMatchObject({ code: 1 });
+        await succeeds('update', 's3', '--yes', '--no-append-only', ...admin);
         await succeeds('now', 's3');
         expect(await snapshots('s3')).toHaveLength(1);
       } finally {

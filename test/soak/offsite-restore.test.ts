@@ -253,7 +253,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     expect(await user.sh('notes', 'cat data/row')).toBe('new');
     await user.ok('offsite', 'restore', 'disk', 'notes:/data/row', '--yes');
     expect(await user.sh('notes', 'cat data/row')).toBe('newer');
-    await user.ok('offsite', 'rm', 'disk');
+    await user.ok('offsite', 'rm', '--yes', 'disk');
   });
 
   it.skipIf(lacks('volumes'))('restores a replicated volume, whole or one file', async () => {

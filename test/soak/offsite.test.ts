@@ -204,7 +204,7 @@ for (const { kind, subnet, server } of [
         expect(after).toEqual(expect.arrayContaining(before));
         expect(after.length).toBeGreaterThan(before.length);
         report(await taskOrg('offsite', 'snapshots', '--contents'));
-        await taskOrg('offsite', 'rm', 'far');
+        await taskOrg('offsite', 'rm', '--yes', 'far');
       });
 
       it('has left no plain text at the target', async () => {

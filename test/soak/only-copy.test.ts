@@ -16,7 +16,7 @@ describe.skipIf(lacks('volumes'))('history on one machine', { timeout: 300_000 }
     await lib.run({ backup: { every: '1h' } });
     await lib.inSync();
     await lib.cli('backup', 'now', 'lib');
-    const changed = await cluster.cli(1, ['backup', 'policy', 'lib', '--history', 'one-machine']);
+    const changed = await cluster.cli(1, ['backup', 'policy', 'lib', '--history', 'one-machine', '--yes']);
     expect(changed).toMatchObject({ code: 0, stderr: expect.stringContaining('all machines but one delete') });
     const name = await until('one machine has the backups', 3 * WAIT_MS, async () => {
       const { items } = await cluster.call<{ items: BackupView[] }>(1, 'GET', '/v1/backups');
@@ -37,7 +37,8 @@ describe.skipIf(lacks('volumes'))('history on one machine', { timeout: 300_000 }
     expect(status).not.toContain('node rm');
     const declined = await new StoredStack(cluster, 'none', via).run('.', `node rm ${name}`, {}, 'n');
     expect(declined).toMatchObject({ code: 1, stdout: expect.stringMatching(only) });
-    expect(await cluster.cli(via, ['node', 'rm', name])).toMatchObject({
+    expect(await cluster.cli(via, ['node', 'rm', name])).toMatchObject({ code: 1 });
+    expect(await cluster.cli(via, ['node', 'rm', '--yes', name])).toMatchObject({
       code: 0,
       stderr: expect.stringMatching(only),
     });

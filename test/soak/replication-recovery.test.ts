@@ -58,7 +58,7 @@ test.skipIf(lacks('soak', 'volumes'))(
       await until(
         'it is removed',
         WAIT_MS,
-        async () => (await cluster.cli(primary, ['node', 'rm', `node${replica}`])).code === 0,
+        async () => (await cluster.cli(primary, ['node', 'rm', '--yes', `node${replica}`])).code === 0,
       );
     });
     expect(await db.inSync()).toEqual({ primary, replica: 6 - primary - replica });

@@ -319,6 +319,7 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
         status: 'accepted',
         index,
         ...(warnings.length > 0 ? { warnings, replicationWarnings: ofReplication } : {}),
+        ...(endsHistory.length > 0 && { endsHistory }),
       };
     },
   );

@@ -396,6 +396,7 @@ export const SubmitView = Type.Object({
   status: Type.String({ description: 'accepted | published' }),
   warnings: Type.Optional(Type.Array(Type.String())),
   replicationWarnings: Type.Optional(Type.Array(Type.String(), { description: 'those of warnings about replication' })),
+  endsHistory: EndsHistory,
   index: Type.Number(),
 });
 export type SubmitView = Static<typeof SubmitView>;

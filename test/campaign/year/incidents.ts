@@ -119,7 +119,7 @@ export const INCIDENT_PLAYS: Readonly<Record<Incident, (turn: Turn) => Promise<u
     await until(
       'the dead machine is removed',
       WAIT_MS,
-      () => site.must(survivor, ['node', 'rm', nodeName(machine)]),
+      () => site.must(survivor, ['node', 'rm', '--yes', nodeName(machine)]),
       3000,
     );
     await site.joinAnew(machine);

@@ -17,6 +17,8 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.dispose());
 
+const NEEDS_YES = { code: 1, stderr: expect.stringContaining('add --yes') };
+
 const backups = async (task: string) =>
   (await cluster.call<{ items: BackupView[] }>(1, 'GET', `/v1/backups?task=${task}`)).items;
 
@@ -48,8 +50,15 @@ describe('before history ends', () => {
     expect(await keep()).toBe(9);
   });
 
-  it('a script is warned once and goes on, and so is a client of the API', async () => {
-    const { code, stderr } = await cluster.cli(1, ['apply', '-f', '-'], document({ every: '1h', keep: 2 }));
+  it('a script is refused without --yes', async () => {
+    const rerun = 'run --runtime process --name ledger -v book:/book --backup off sleep 1';
+    for (const words of ['backup policy ledger --keep 1', 'apply -f ledger.json', rerun])
+      expect(await user.run('.', words), words).toMatchObject(NEEDS_YES);
+    expect(await keep()).toBe(9);
+  });
+
+  it('a script with --yes is warned once, and so is a client of the API', async () => {
+    const { code, stderr } = await cluster.cli(1, ['apply', '-yf', '-'], document({ every: '1h', keep: 2 }));
     expect([code, stderr.match(/the next backup deletes/g)?.length, await keep()]).toEqual([0, 1, 2]);
     expect(await cluster.call(1, 'PUT', '/v1/tasks/ledger/backup', { backup: { copies: 1 } })).toMatchObject({
       warnings: [expect.stringContaining('copies drops from 2 to 1')],
@@ -73,6 +82,8 @@ describe('before history ends', () => {
     await offsite.run('vault', 'backup');
     expect(await decline('offsite update vault --keep 1')).toMatchObject(refusedWith('deletes 1 snapshot .* of the 2'));
     expect(await decline('offsite rm vault')).toMatchObject(refusedWith('forgets the key'));
+    for (const words of ['offsite update vault --keep 1', 'offsite rm vault'])
+      expect(await user.run('.', words), words).toMatchObject(NEEDS_YES);
     expect(await offsite.show('vault')).toMatchObject({ settings: { keep: { last: 5 } } });
     expect(await cluster.call(1, 'DELETE', '/v1/offsite/vault')).toMatchObject({
       warnings: [expect.stringContaining('task-org offsite key vault')],
@@ -145,10 +156,11 @@ describe('in another folder with the name of a stack', () => {
     expect(ran).toMatchObject({ code: 1, stdout: expect.stringMatching('copies drops[^]*give up that history') });
   });
 
-  it('a script goes on, after a manual backup of the bind that it takes over; also if the stack is down', async () => {
-    const down = await photos.compose('trial/photos', 'down -v --remove-orphans');
+  it('a script needs --yes, and takes a manual backup of the bind that it takes over; also if the stack is down', async () => {
+    const down = await photos.compose('trial/photos', 'down -v --remove-orphans --yes');
     expect(down).toMatchObject({ code: 0, stderr: expect.stringMatching(/kept photos-data-\w+, which/) });
-    const ran = await photos.compose('trial/photos', 'up -d');
+    expect(await photos.compose('trial/photos', 'up -d')).toMatchObject(NEEDS_YES);
+    const ran = await photos.compose('trial/photos', 'up -d --yes');
     expect(ran.stderr).toMatch(new RegExp(`${OTHER}[^]*kept in manual backups`));
     expect((await cluster.cli(1, ['backup', 'ls', '--filter', 'pinned=true'])).stdout).toContain('photos-');
   });

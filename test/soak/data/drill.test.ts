@@ -55,7 +55,7 @@ async function agree(bed: Bed, what: readonly string[]): Promise<void> {
   );
   const { node } = await wordsAt(1, bed).task('notes');
   const { ok, json, task } = wordsAt(node === 'node1' ? 2 : 1, bed);
-  await ok('backup', 'policy', 'notes', '--copies', '1');
+  await ok('backup', 'policy', 'notes', '--yes', '--copies', '1');
   await ok(...write('saved'));
   const from = Date.now();
   await ok('backup', 'now', 'notes');

@@ -65,7 +65,7 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
     const plain = sleeper('plain', { volumes: ['data:/data'], backup: { history: 'one-machine' } });
     await expect(cluster.fleet.submit(plain)).rejects.toThrow('backup.history: one-machine needs a replicated volume');
     await until('it has two backups', WAIT_MS, async () => (await backups()).length > 1);
-    await lib.cli('backup', 'policy', 'lib', '--history', 'offsite');
+    await lib.cli('backup', 'policy', 'lib', '--yes', '--history', 'offsite');
     expect(await refusal('volume', 'convert', 'lib', '--to', 'none')).toContain('--history cluster');
     expect(await refusal('backup', 'now', 'lib')).toContain('task-org offsite now');
     expect(await status()).toContain('it has no backup: there is no off-site target');

@@ -122,7 +122,7 @@ secrets: {password: {file: ./password}}`,
     expect((await cluster.cli(1, again)).stderr).toContain('before the rotation');
     await run('offsite', 'add', 'second', path('second'), '--node', 'node1', '--key-file', path('second.key'));
     await run('offsite', 'now', 'second');
-    await run('offsite', 'rm', 'second');
+    await run('offsite', 'rm', '--yes', 'second');
   });
 
   it('restores the site with the new recovery key, and not with the old', async () => {

@@ -92,7 +92,7 @@ describe('the data of a task', { timeout: 180_000 }, () => {
 
   it('is backed up by another policy without a restart', async () => {
     const before = await task();
-    expect(await ok('backup', 'policy', 'notes', '--copies', '1')).toBe(
+    expect(await ok('backup', 'policy', 'notes', '--yes', '--copies', '1')).toBe(
       'notes: every 3600 s, copies 1, keep 5, minutely 10, hourly 24, daily 7, weekly 4\n',
     );
     expect(await refused('backup', 'policy', 'notes', '--every', '1ms')).toContain('backup.every');
@@ -129,7 +129,18 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     await ok('backup', 'rm', '-y', 'notes', String(older).slice(-12));
     expect((await backups()).map((b) => b.id)).not.toContain(older);
     expect(
-      await ok('backup', 'policy', 'notes', '--keep', 'last=2,daily=3', '--power-cut-wait', '0s', '--before', 'false'),
+      await ok(
+        'backup',
+        'policy',
+        'notes',
+        '--yes',
+        '--keep',
+        'last=2,daily=3',
+        '--power-cut-wait',
+        '0s',
+        '--before',
+        'false',
+      ),
     ).toContain('keep 2, daily 3, power-cut wait 0 s');
     expect(await refused('backup', 'now', 'notes')).toMatch(/notes\.0 on node\d: .*before command exited with 1/);
     await ok('apply', '-f', await documentOf('notes'));

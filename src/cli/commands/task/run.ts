@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import type { SubmitView } from '#services/api/schemas.ts';
 import { clientAction, collect, examples, pairs } from '#terminal/command.ts';
 import { resolveEnvironment } from '#terminal/environment.ts';
+import { fetchHistoryLoss, warnAndAsk, YES_TO_LOSS } from '#terminal/history-loss.ts';
 import { note, print } from '#terminal/output.ts';
 import {
   addReplicationOptions,
@@ -44,6 +45,7 @@ interface RunOptions extends NetworkOptions, HealthOptions, ReplicationOptions {
   id?: string;
   wait?: boolean;
   waitTimeout: number;
+  yes?: boolean;
 }
 
 /** Short names for tasks the user did not name. */
@@ -162,6 +164,7 @@ export function runCommand(program: Command): void {
     .option('--id <id>', 'idempotency key: submitting it twice creates one task')
     .option('--wait', 'return when it has run for a second, or ended')
     .option('--wait-timeout <duration>', 'timeout for --wait', wholeSeconds(1), 60)
+    .option('-y, --yes', YES_TO_LOSS)
     .option('-d, --detach', 'accepted for compatibility; tasks always run detached');
   addReplicationOptions(command);
   addNetworkOptions(command);
@@ -177,13 +180,18 @@ export function runCommand(program: Command): void {
     ),
   );
   clientAction(command, async (client, words: string[], options: RunOptions) => {
+    const document = documentOf(words, options);
+    // A named task continues from the backups that an earlier task of that name has left.
+    const losses = (options.name === undefined ? undefined : await fetchHistoryLoss(client, document)) ?? [];
+    await warnAndAsk(losses, 'Run it, and give up that history?', options.yes);
     const submitted = await client.json<SubmitView>(
       'POST',
       `/v1/tasks${options.id === undefined ? '' : `?id=${encodeURIComponent(options.id)}`}`,
-      documentOf(words, options),
+      document,
     );
     print(submitted.id);
-    for (const warning of submitted.warnings ?? []) note(`warning: ${warning}`);
+    for (const warning of submitted.warnings ?? [])
+      if (losses.length === 0 || !submitted.endsHistory?.includes(warning)) note(`warning: ${warning}`);
     if (options.wait) noteImageVolumes(await waitForTask(client, submitted.id, options.waitTimeout * 1000));
   });
 }

@@ -143,6 +143,22 @@ describe.skipIf(lacks('program:git'))('a bind', () => {
   });
 });
 
+describe.skipIf(lacks('program:git'))('a commit that ends history', () => {
+  test('is held by a question that stays the same while backups are added', async () => {
+    const { push, sync, stack } = await deployedStack({ volumes: ['./conf:/conf:ro'], files: { 'conf/a': '1' } });
+    const answer = stack.json.bind(stack);
+    let loss = 'the next backup deletes 3 backups';
+    vi.spyOn(stack, 'json').mockImplementation(async (...request) => {
+      const view: unknown = await answer(...request);
+      return view instanceof Object && 'steps' in view ? { ...view, endsHistory: [loss] } : view;
+    });
+    const first = await push({ 'conf/a': '2' });
+    expect(first).toMatchObject({ holds: [expect.stringContaining('delete backups')], notes: [loss] });
+    loss = 'the next backup deletes 4 backups';
+    expect(await sync()).toMatchObject({ holds: first.holds, notes: [loss] });
+  });
+});
+
 describe.skipIf(lacks('program:git'))('an adopted folder', () => {
   const adopted = () =>
     deployedStack({

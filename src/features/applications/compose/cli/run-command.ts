@@ -41,6 +41,7 @@ export function runCommand(compose: Command): void {
     .option('--build', 'build images even if they exist')
     .addOption(pullOption())
     .option('--quiet-pull', 'pull without printing progress')
+    .option('-y, --yes', 'do not ask')
     .option('--remove-orphans', 'remove services that are no longer in the file, if it has dependencies to start');
   clientAction(command, async (client, service: string, words: string[], flags: RunFlags) =>
     (await import('./run.ts')).run(client, await loadOptions(compose), service, words, flags),

@@ -12,7 +12,7 @@ import type { UpFlags } from './up-flags.ts';
 
 // From a service and the options of `compose run` to the task document of a one-off task.
 
-export interface RunFlags extends Pick<UpFlags, 'build' | 'pull' | 'quietPull' | 'removeOrphans'> {
+export interface RunFlags extends Pick<UpFlags, 'build' | 'pull' | 'quietPull' | 'removeOrphans' | 'yes'> {
   readonly rm?: boolean;
   readonly detach?: boolean;
   readonly interactive: boolean;

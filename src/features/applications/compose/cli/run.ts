@@ -58,7 +58,7 @@ export async function run(
   const route = `${stackRoute(project.name)}/runs`;
   const send = (request: RunRequest): Promise<RunView> => whileNoMaster(() => client.json('POST', route, request));
   printAllWarnings(project.diagnostics.warnings);
-  await guardOtherStack(client, project, {});
+  await guardOtherStack(client, project, flags);
   // A refusal should come before dependencies are started and images are built.
   const { hasImage } = await send({ ...first.request, dryRun: true });
   // A one-off task gets no second machine, so a missing image is pulled first, by any machine that reaches its registry.

@@ -15,6 +15,8 @@ import type { Answers, Requests } from './protocol.ts';
 const tools = await loadProjectTools();
 
 const NAMES_SHOWN = 10;
+/** An approval names the text of its questions, so the counts and ages, which change with every backup, are in the notes. */
+const ENDS_HISTORY = 'it would delete backups or end their history, as its notes say';
 
 /** Digests what a project has at the paths that come from git. `seeds` is by volume. */
 function storedDigest(
@@ -116,6 +118,7 @@ export async function compare({ source, known, deployed, choices, isUpgraded }: 
     obstacles: Object.fromEntries([...binds.undelivered].map(([name, { reason }]) => [name, reason])),
     questions: [
       ...(unset.length > 0 ? [`neither git nor the cluster sets ${shortList(unset, NAMES_SHOWN)}`] : []),
+      ...(plan.endsHistory?.length ? [ENDS_HISTORY] : []),
       ...[...binds.questions, ...asked, ...edit.renamed, ...(edit.abandoned ? [edit.abandoned] : [])],
     ].map(inRepository),
     withheld: deliveries.flatMap(({ isWithheld, lines }) =>
