@@ -291,7 +291,20 @@ export function backupHolders(change: Change, { set, root, holders }: CommandOf<
 
 const noSuch = (set: DataSetId, root: string): ApplyResult => refused('not_found', `${set} has no backup ${root}`);
 
-export function backupDrop(change: Change, { set, roots, all }: CommandOf<'backup.drop'>): ApplyResult {
+/** Refuses the removal of a set that holds project files which are in use. */
+export function whyFilesStay(state: ClusterState, set: DataSetId): Refusal | undefined {
+  for (const { spec } of state.tasks.values())
+    if (spec.volumes.some(({ seed }) => seed !== undefined && dataSetOf(seed, 0) === set))
+      return refused('refused', `${set} holds project files that a task mounts; remove its stack first`);
+  if (seedsOfFeatures(state).some((seed) => dataSetOf(seed, 0) === set))
+    return refused('refused', `${set} holds the files of a chain or an architecture; remove that instead`);
+  return undefined;
+}
+
+export function backupDrop(
+  change: Change,
+  { set, roots, all }: Pick<CommandOf<'backup.drop'>, 'set' | 'roots' | 'all'>,
+): ApplyResult {
   const known = change.state.dataSets.get(set);
   const isInVolume = activeVolume(change.state, set) !== undefined && clusterSupports(change.state, IN_PLACE_VERSION);
   const owner = ownerOf(change.state, set);
@@ -300,11 +313,8 @@ export function backupDrop(change: Change, { set, roots, all }: CommandOf<'backu
     return OK;
   }
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
-  for (const { spec } of change.state.tasks.values())
-    if (spec.volumes.some(({ seed }) => seed !== undefined && dataSetOf(seed, 0) === set))
-      return refused('refused', `${set} holds project files that a task mounts; remove its stack first`);
-  if (seedsOfFeatures(change.state).some((seed) => dataSetOf(seed, 0) === set))
-    return refused('refused', `${set} holds the files of a chain or an architecture; remove that instead`);
+  const refusal = whyFilesStay(change.state, set);
+  if (refusal !== undefined) return refusal;
   if (all) {
     deleteDataSet(change, known);
     addEvent(change, 'backup.dropped', set, `all backups of ${set} discarded`);

@@ -28,6 +28,8 @@ import { ownSpec } from './volume-holds.ts';
 // where they are. src/features/data/trash/README.md has the rules.
 
 export const TRASH_VERSION = 14;
+/** From this records version, the trash also takes single backups, the data of removed tasks, secrets and configs. */
+export const TRASHED_PARTS_VERSION = 15;
 export const TRASH_LIMITS = { keepMs: 7 * 86_400_000, entries: 5000, droppedAtOnce: 500 } as const;
 const since = TRASH_VERSION;
 
@@ -35,10 +37,11 @@ const since = TRASH_VERSION;
 export const TrashId = Type.String({ pattern: '^[0-9]{1,16}$' });
 
 const TrashEntry = Closed({
-  kind: Type.Enum(['stack', 'task']),
-  name: Str(63),
+  kind: Type.Enum(['stack', 'task', 'backups', 'secret', 'config']),
+  /** For backups, that of their task. */
+  name: Str(128),
   at: WallSchema,
-  /** The stack kept its files and some of its data. */
+  /** The stack kept its files and some of its data. Of a task, the entry has only data sets that no replica used. */
   isPartial: Type.Optional(Type.Literal(true)),
   /** The tasks whose last writes may be in none of its backups. */
   unsaved: Type.Optional(Type.Array(Str(63))),
@@ -141,6 +144,7 @@ export function trashedSetOf(
   if (state.tasks.has(taskId)) return undefined;
   const named = [...trashedData.all(state)]
     .flatMap(([key, record]) => (record.id === set ? { key, record } : []))
+    .filter(({ key }) => trashEntries.get(state, entryIdOf(key))?.kind !== 'backups')
     .sort((a, b) => Number(entryIdOf(b.key)) - Number(entryIdOf(a.key)));
   return named.find(({ record }) => record.taskId === taskId) ?? (state.dataSets.has(set) ? undefined : named[0]);
 }

@@ -1,5 +1,5 @@
 import { activeVolume } from '#core/state/replicated-volumes.ts';
-import { TRASH_VERSION, trashEntries } from '#core/state/trash.ts';
+import { TRASH_VERSION, TRASHED_PARTS_VERSION, trashEntries } from '#core/state/trash.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -12,6 +12,8 @@ import { stopInOrder } from './stop-task.ts';
 // The steps that the removals which delete data have in common.
 
 export const hasTrash = ({ driver }: ApiContext): boolean => clusterSupports(driver.peer.state(), TRASH_VERSION);
+export const canTrashParts = ({ driver }: ApiContext): boolean =>
+  clusterSupports(driver.peer.state(), TRASHED_PARTS_VERSION);
 
 /**
  * Stops a task, so that the trash gets its last writes. The removal goes ahead in any case, so a failure is only a warning.
@@ -34,6 +36,13 @@ export function trashRefAt({ driver }: ApiContext, index: number): TrashRef | un
   return entry && { id: String(index), name: entry.name };
 }
 
+/** Waits until this peer has applied a removal, and adds its entry of the trash. */
+export async function withTrashRef(ctx: ApiContext, change: RemovalView): Promise<RemovalView> {
+  await untilApplied(ctx, change.index);
+  const trash = trashRefAt(ctx, change.index);
+  return { ...change, ...(trash && { trash }) };
+}
+
 /** Removes a task with its data, which goes to the trash if the cluster has one. */
 export async function removeWithData(ctx: ApiContext, task: TaskRecord): Promise<RemovalView> {
   const isKept = hasTrash(ctx);
@@ -41,7 +50,5 @@ export async function removeWithData(ctx: ApiContext, task: TaskRecord): Promise
   const toTrash = isKept && { trash: { isUnsaved: warnings.length > 0 } };
   const command = { type: 'task.remove', taskId: task.id, data: true, ...toTrash } as const;
   const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, command);
-  await untilApplied(ctx, change.index);
-  const trash = trashRefAt(ctx, change.index);
-  return { ...change, ...(warnings.length > 0 && { warnings }), ...(trash && { trash }) };
+  return await withTrashRef(ctx, { ...change, ...(warnings.length > 0 && { warnings }) });
 }

@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { ChangeView } from './schemas.ts';
 
 export const TrashRef = Type.Object(
-  { id: Type.String(), name: Type.String({ description: 'of the stack or the task' }) },
+  { id: Type.String(), name: Type.String({ description: 'of the stack, the task, the secret or the config' }) },
   { description: 'the entry of the trash that has the deleted data' },
 );
 export type TrashRef = Static<typeof TrashRef>;

@@ -60,7 +60,7 @@ export function BackupActions({ backup, onDone }: Props) {
             Delete the {kind} of {backupTime(backup)}? The present data stays.{' '}
             {isBranch && pinned
               ? 'So does the manual backup with this data.'
-              : `What only this ${kind} has cannot be recovered.`}
+              : `The ${kind} stays in the trash for seven days.`}
           </p>
         </Action>
       )}

@@ -1,5 +1,5 @@
 import type { TrashRestore, TrashView } from '#features/data/trash/schemas.ts';
-import { describeContents, describeRestore, LIVE_FOLDERS_HINT } from '#features/data/trash/text.ts';
+import { describeContents, describeRestore, describeSubject, LIVE_FOLDERS_HINT } from '#features/data/trash/text.ts';
 import { ago } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useList, useQuery } from '../state/query.ts';
@@ -16,20 +16,20 @@ function Plan({ path }: { path: string }) {
 }
 
 function Actions({ entry }: { entry: TrashView }) {
-  const { id, name, kind, hasLiveFolders } = entry;
+  const { id, name, hasLiveFolders } = entry;
   const path = v1`/trash/${id}`;
   const done = `${name} is back from the trash${hasLiveFolders ? `. ${LIVE_FOLDERS_HINT}` : ''}`;
   return (
     <div class="chips">
       <Action label="Restore" done={done} run={() => call('POST', `${path}/restore`)}>
         <p>
-          Bring back the {kind} {name} ({describeContents(entry)})?
+          Bring back the {describeSubject(entry)} ({describeContents(entry)})?
         </p>
         <Plan path={`${path}/restore`} />
       </Action>
       <Action label="Delete" destructive done={`${name} deleted`} run={() => call('DELETE', path)}>
         <p>
-          Delete the {kind} {name} ({describeContents(entry)}) from every machine? This cannot be undone.
+          Delete the {describeSubject(entry)} ({describeContents(entry)}) from every machine? This cannot be undone.
         </p>
       </Action>
     </div>
@@ -42,7 +42,7 @@ export function Trash() {
   if (items.length === 0) return null;
   return (
     <Card title="Trash">
-      <p>Deleted stacks and tasks stay here for seven days, unless a machine needs the space.</p>
+      <p>Deleted stacks, tasks, backups and secrets stay here for seven days, unless a machine needs the space.</p>
       <Table
         rows={items}
         id={({ id }) => id}

@@ -40,7 +40,7 @@ const Actions = ({ kind, item: { name, stack, tasks, otherUsers } }: { kind: Kin
     )}
     {tasks.length === 0 && !otherUsers && (
       <Action label="Remove" destructive done={`${name} removed`} run={() => call('DELETE', v1`/${kind}s/${name}`)}>
-        <p>Remove {name}? Its value cannot be recovered.</p>
+        <p>Remove {name}? It stays in the trash, under Volumes, for seven days.</p>
       </Action>
     )}
   </div>

@@ -27,11 +27,38 @@ const follow = (output: string) => ok(`${/task-org (restore \S+ --trash \d+)$/m.
 
 beforeAll(async () => {
   cluster = await TestCluster.start(2, 0, PATIENT);
-  await until('records version 14', WAIT_MS, async () => (await cluster.cluster(2)).version.current >= 14);
+  await until('records version 15', WAIT_MS, async () => (await cluster.cluster(2)).version.current >= 15);
 });
 afterAll(() => cluster.dispose());
 
 describe.concurrent('the trash', () => {
+  test('has what backup rm and volume rm have removed', async () => {
+    const blog = stackNamed('blog');
+    await blog.up({ db: 'a' });
+    const manual = await blog.backUp('db');
+    await ok('compose -p blog down');
+    await ok(`backup rm blog-db ${manual} --yes`);
+    expect(await blog.backups('db')).not.toContain(manual);
+    await ok('restore blog-db --trash --yes');
+    expect(await blog.backups('db')).toContain(manual);
+
+    const removed = await ok('volume rm blog-db --yes');
+    expect((await run('backup ls blog-db')).code).toBe(1);
+    await follow(removed);
+    await blog.up({ db: 'a' });
+    expect(await blog.found('db')).toEqual(['a=db']);
+  });
+
+  test('has a removed secret', async () => {
+    await cluster.cli(1, ['secret', 'create', 'key'], 'value');
+    await ok('secret rm key');
+    expect(await ok('secret ls -q')).toBe('');
+    await ok('restore key --trash --yes');
+    // Only the same value can be created again.
+    expect(await cluster.cli(1, ['secret', 'create', 'key'], 'other')).toMatchObject({ code: 1 });
+    expect(await cluster.cli(1, ['secret', 'create', 'key'], 'value')).toMatchObject({ code: 0 });
+  });
+
   test('has a stack after down -v, and swaps it with the next one of that name', async () => {
     const shop = stackNamed('shop');
     await shop.up({ db: 'a' });

@@ -72,6 +72,7 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
     const earlier = await backups();
     expect(await refusal('backup', 'rm', 'lib', earlier[0] ?? '', '--yes')).toContain('with all older backups');
     await lib.survives(() => lib.cli('backup', 'rm', 'lib', ...earlier, '--yes'));
+    await lib.cli('df', '--empty-trash', '--yes');
     expect(await backups()).toEqual([]);
   });
 
@@ -197,6 +198,7 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
     await lib.cli('rm', '-f', 'lib');
     expect(await lib.cli('volume', 'ls')).toMatch(/lib.0 .*task removed/);
     await lib.cli('volume', 'rm', 'lib', '--yes');
+    await lib.cli('df', '--empty-trash', '--yes');
     await until('its copies are gone', WAIT_MS, () => [1, 2, 3].every((node) => lib.copiesOn(node).length === 0));
   });
 });

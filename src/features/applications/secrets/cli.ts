@@ -2,8 +2,10 @@ import { createReadStream } from 'node:fs';
 import type { Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import type { SecretKind } from '#model/task-secrets.ts';
+import type { TrashRef } from '#services/api/schemas-trash.ts';
 import { clientAction, collect, examples, forEachName, listOptions, pairs } from '#terminal/command.ts';
 import { age, type Listing, type ListOptions, note, print, printList, printWarnings } from '#terminal/output.ts';
+import { restoreFromTrashCommand } from '#terminal/trash-note.ts';
 import type { SecretView } from './model.ts';
 
 interface CreateOptions {
@@ -86,13 +88,14 @@ export function addValueCommands(parent: Command, kind: SecretKind): void {
 
   const rm = parent
     .command('rm')
-    .description(`remove ${kind}s that no task uses`)
+    .description(`move ${kind}s that no task uses to the trash`)
     .argument('<names...>', `names of ${kind}s`);
   rm.addHelpText('after', examples(`task-org ${kind} rm site`));
   clientAction(rm, (client, names: string[]) =>
     forEachName(names, async (name) => {
-      await client.json('DELETE', `${path}/${encodeURIComponent(name)}`);
+      const { trash } = await client.json<{ trash?: TrashRef }>('DELETE', `${path}/${encodeURIComponent(name)}`);
       print(name);
+      if (trash !== undefined) note(`to bring it back within 7 days: ${restoreFromTrashCommand(trash)}`);
     }),
   );
 }

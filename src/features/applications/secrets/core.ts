@@ -4,6 +4,7 @@ import { addEvent } from '#core/state/change.ts';
 import type { Change } from '#core/state/types.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
+import { openTrash } from '#core/state/trash.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { referencesOf, SECRET_KINDS, type SecretKind, SecretName } from '#model/task-secrets.ts';
@@ -46,8 +47,8 @@ export const createSecret = defineCommand({
 export const removeSecret = defineCommand({
   name: 'secret.remove',
   since: 8,
-  schema: Closed({ kind: Kind, name: SecretName }),
-  apply: (change, { kind, name }) => {
+  schema: Closed({ kind: Kind, name: SecretName, trash: Type.Optional(Type.Literal(true)) }),
+  apply: (change, { kind, name, trash }) => {
     // A repeated command has no effect.
     if (SECRET_TABLES[kind].get(change.state, name) === undefined) return OK;
     const users = [...(usersOf(change.state, kind).get(name) ?? [])].sort();
@@ -56,6 +57,7 @@ export const removeSecret = defineCommand({
     const others = [...(otherUsersOf(change.state, kind).get(name) ?? [])].sort();
     if (others.length > 0 && clusterSupports(change.state, OTHER_USERS_VERSION))
       return refused('refused', `it is used by ${others.slice(0, 10).join(', ')}; change or remove that use first`);
+    if (trash) openTrash(change, { kind, name }, []);
     SECRET_TABLES[kind].delete(change, name);
     addEvent(change, `${kind}.removed`, name, `${kind} ${name} removed`);
     return OK;

@@ -2,8 +2,10 @@ import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '#model/errors.ts';
 import { SECRET_KINDS, type SecretKind, SecretName } from '#model/task-secrets.ts';
 import { type ApiContext, expectOk, metaOf, proposeCommand } from '#services/api/context.ts';
+import { canTrashParts, withTrashRef } from '#services/api/move-to-trash.ts';
 import { fields, flag, route, type Routes } from '#services/api/openapi.ts';
 import { listOf } from '#services/api/schemas.ts';
+import { TrashRef } from '#services/api/schemas-trash.ts';
 import { listing } from '#services/api/views.ts';
 import { encrypt, fingerprint, keyHistory } from './cipher.ts';
 import { createSecret, isSameSecret, removeSecret } from './core.ts';
@@ -27,6 +29,7 @@ const CreateBody = fields({
   dryRun: flag('only return the name'),
 });
 const Changed = Type.Object({ name: Type.String(), changed: Type.Boolean(), warning: Type.Optional(Type.String()) });
+const Removed = Type.Object({ ...Changed.properties, trash: Type.Optional(TrashRef) });
 
 function decodeValue(data: unknown): Buffer {
   const value = Buffer.from(typeof data === 'string' ? data : '', 'base64');
@@ -110,12 +113,15 @@ export function secretRoutes(app: Routes, ctx: ApiContext): void {
     );
     app.delete(
       `/${kind}s/:name`,
-      route('operator', `Remove a ${kind} that no task uses`, Changed, { params: Type.Object({ name: SecretName }) }),
+      route('operator', `Move a ${kind} that no task uses to the trash`, Removed, {
+        params: Type.Object({ name: SecretName }),
+      }),
       async ({ params: { name } }) => {
         if (SECRET_TABLES[kind].get(peer.state(), name) === undefined)
           throw new TaskOrgError('not_found', `there is no ${kind} ${name}`, { hint: `task-org ${kind} ls` });
-        await proposeCommand(ctx, `${kind} ${name}`, removeSecret, { kind, name });
-        return { name, changed: true };
+        const removal = { kind, name, ...(canTrashParts(ctx) && { trash: true as const }) };
+        const { trash } = await withTrashRef(ctx, await proposeCommand(ctx, `${kind} ${name}`, removeSecret, removal));
+        return { name, changed: true, ...(trash && { trash }) };
       },
     );
   }

@@ -21,14 +21,23 @@ const PICTURE_MINUTES = 10;
 
 /** What the request's body adds to its URL. Undefined for a preview. The body may be invalid. */
 function subjectOf({ routeOptions: { url = '' }, body }: FastifyRequest): string | undefined {
-  const { name, path, backup, also, dryRun, delete: deletes, wholeDatabases } = (body ?? {}) as Record<string, unknown>;
+  const {
+    name,
+    path,
+    backup,
+    backups,
+    also,
+    dryRun,
+    delete: deletes,
+    wholeDatabases,
+  } = (body ?? {}) as Record<string, unknown>;
   if (dryRun === true && PREVIEWED.includes(url)) return undefined;
   if (url === PICTURE) return `and further pictures for ${PICTURE_MINUTES} minutes`;
   const count = Array.isArray(also) && also.length > 0 && `${also.length + 1} paths, the first`;
   const words =
     url === RESTORE_FILES
       ? [count, path, deletes === true && '--delete', wholeDatabases === true && '--whole-database', 'from', backup]
-      : [name];
+      : [name, ...(Array.isArray(backups) ? backups : [])];
   return words.filter((word) => typeof word === 'string').join(' ');
 }
 

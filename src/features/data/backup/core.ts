@@ -15,6 +15,7 @@ import { extendHandOver } from './core-hand-over.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
 import { recordStreamed } from './core-streamed.ts';
+import { trashBackups, trashDataSets } from './core-trash.ts';
 import { recordInstant } from '#core/backup/instants.ts';
 import { recordRestore } from '#core/backup/record-restore.ts';
 import { recordSaved } from '#core/backup/record-saved.ts';
@@ -102,6 +103,8 @@ export const backupCore: FeatureCore = {
     recordStreamed,
     releaseHolds,
     unbranchBackup,
+    trashBackups,
+    trashDataSets,
     recordRestore,
     recordSaved,
     recordInstant,

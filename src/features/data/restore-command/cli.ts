@@ -21,7 +21,7 @@ No restore loses a file that was added since. In a folder such files stay,
 unless you pass --delete. A whole task or stack goes back exactly, and its
 present data is set aside. The output has the command that undoes a restore.
 
-To undo down -v or rm -v:   task-org restore NAME --trash
+To undo a removal:          task-org restore NAME --trash
 To find a deleted file:     task-org volume files TASK --deleted
 To copy out an old file:    task-org volume cp --help
 To undo an update:          task-org compose update --rollback --with-data
@@ -42,7 +42,7 @@ function addOptions(command: Command): void {
     .addOption(
       new Option(
         '--trash [id]',
-        'bring back a stack or a task that down -v or rm -v deleted in the last 7 days; without a name, list them',
+        'bring back a stack, a task, backups or a secret that was removed in the last 7 days; without a name, list them',
       ).conflicts(['at', 'backup', 'offsite', 'from', 'delete', 'verify']),
     )
     .option('--stack <name>', 'a Compose project, if a task has the same name')

@@ -7,7 +7,7 @@ import { noteFreedSpace } from '#terminal/freed-space.ts';
 import { age, type Column, type Listing, note, print, printList, printWarnings } from '#terminal/output.ts';
 import { restoreFromTrashCommand } from '#terminal/trash-note.ts';
 import type { TrashRestore, TrashView } from './schemas.ts';
-import { describeContents, describeRestore, LIVE_FOLDERS_HINT } from './text.ts';
+import { describeContents, describeRestore, describeSubject, LIVE_FOLDERS_HINT } from './text.ts';
 
 // The parts of `restore` and `df` that concern the trash.
 
@@ -44,7 +44,7 @@ export function showTrash(items: readonly TrashView[], options: { readonly forma
 }
 
 const describe = (entry: TrashView): string =>
-  `${entry.kind} ${entry.name}, deleted ${age(entry.at)}: ${describeContents(entry)}`;
+  `${describeSubject(entry)}, deleted ${age(entry.at)}: ${describeContents(entry)}`;
 
 /** Shows the plan, asks, and restores. Returns false after a dry run. */
 export async function restoreEntry(client: ApiClient, entry: TrashView, { yes, dryRun }: Flags): Promise<boolean> {
@@ -80,7 +80,7 @@ export async function emptyTrash(
   const byId = all.filter(({ id }) => id === which);
   const entries = byId.length > 0 ? byId : all.filter(({ name }) => which === undefined || name === which);
   if (entries.length === 0 && which !== undefined)
-    throw new TaskOrgError('not_found', `the trash has no stack, task or entry ${which}`, {
+    throw new TaskOrgError('not_found', `the trash has no entry with the name or id ${which}`, {
       hint: 'task-org restore --trash lists the trash',
     });
   if (entries.length === 0) return note('the trash is empty');

@@ -14,6 +14,7 @@ import type { FeatureService } from '#services/feature-service.ts';
 import { presentRevision } from '#features/applications/compose/core.ts';
 import { dataOwnersOf } from '#features/applications/compose/model.ts';
 import { takeDown } from '#features/applications/compose/service.ts';
+import { hasSecret } from '#features/applications/secrets/model.ts';
 import { liveRecords } from '#features/data/project-volumes/core.ts';
 import { isLiveSeed } from '#features/data/project-volumes/document.ts';
 import {
@@ -37,7 +38,7 @@ function trashRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
   app.get(
     '/trash',
-    route('viewer', 'List the deleted stacks and tasks that can be restored, newest first', itemsOf(TrashView), {
+    route('viewer', 'List what was deleted and can be restored, newest first', itemsOf(TrashView), {
       querystring: fields({ backup: Type.Optional(BackupId) }),
     }),
     ({ query: { backup } }) => ({
@@ -49,7 +50,7 @@ function trashRoutes(app: Routes, api: ApiContext): void {
   );
   app.post(
     '/trash/:id/restore',
-    route('operator', 'Bring a stack or a task back; whatever has its name now goes to the trash', TrashRestore, {
+    route('operator', 'Bring an entry back; whatever has its name now goes to the trash', TrashRestore, {
       params,
       querystring: fields({ dryRun: flag('only check it, and say what it would replace') }),
     }),
@@ -129,6 +130,7 @@ async function restore(api: ApiContext, id: string, isDryRun: boolean): Promise<
   const removed = [
     ...takenSets(state, entry).map((set) => partsOfDataSet(set).taskName),
     ...(isWholeStack ? dataOwnersOf(state, name) : []),
+    ...((kind === 'secret' || kind === 'config') && hasSecret(state, kind, name) ? [name] : []),
   ];
   const plan = { entry: viewTrash(state, entry), replaces: [...new Set([...tasks, ...removed])] };
   if (isDryRun) return plan;

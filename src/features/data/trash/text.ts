@@ -6,7 +6,13 @@ import type { TrashRestore, TrashView } from './schemas.ts';
 
 const count = (n: number, what: string): string => `${n} ${what}${n === 1 ? '' : 's'}`;
 
-export function describeContents({ sizeBytes, backups, replicatedVolumes, dataSets }: TrashView): string {
+/** As in `the stack shop`, without the article. */
+export const describeSubject = ({ kind, name }: TrashView): string =>
+  kind === 'backups' ? `part of the history of ${name}` : `${kind} ${name}`;
+
+export function describeContents({ kind, sizeBytes, backups, replicatedVolumes, dataSets }: TrashView): string {
+  if (kind === 'secret' || kind === 'config') return 'its value';
+  if (kind === 'backups') return count(backups, 'backup');
   if (dataSets.length === 0) return 'its files, and no data';
   if (backups > 0) return `${formatBytes(sizeBytes)} with ${count(backups, 'backup')}`;
   return replicatedVolumes > 0 ? count(replicatedVolumes, 'replicated volume') : 'no backup yet';
@@ -15,6 +21,11 @@ export function describeContents({ sizeBytes, backups, replicatedVolumes, dataSe
 /** What a restore does, in sentences. */
 export function describeRestore({ entry, replaces }: TrashRestore): string[] {
   const { kind, name, tasks, unsaved } = entry;
+  if (kind === 'backups') return ['Branches return as branches, and backups as manual ones. No task restarts.'];
+  if (kind === 'secret' || kind === 'config')
+    return replaces.length > 0
+      ? ['The present value goes to the trash. Replicas get this one at their next start.']
+      : [];
   const lacking = `The last writes of ${shortList(unsaved, 10)} may be in no backup. Unless it starts on them, they become a branch once their machine can back them up.`;
   return [
     tasks.length > 0

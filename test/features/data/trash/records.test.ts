@@ -12,11 +12,12 @@ import { type DeletedSet, removeStack } from '#features/applications/compose/cor
 import { revisionsOf, stageFiles } from '#features/applications/compose/core/revisions.ts';
 import { stacks } from '#features/applications/compose/model.ts';
 import { createSecret, removeSecret } from '#features/applications/secrets/core.ts';
-import { hasSecret } from '#features/applications/secrets/model.ts';
+import { hasSecret, SECRET_TABLES } from '#features/applications/secrets/model.ts';
 import { FEATURE_CORES } from '#features/cores.ts';
 import { removeSeeds, storeSnapshot } from '#features/data/project-volumes/core.ts';
 import { seedPrefix } from '#features/data/project-volumes/document.ts';
 import { activateVolume, createVolume, markSaved } from '#features/data/replication/core/commands.ts';
+import { trashBackups, trashDataSets } from '#features/data/backup/core-trash.ts';
 import { trashExpiry } from '#features/data/trash/core.ts';
 import { recallBackup, restoreFromTrash } from '#features/data/trash/core/restore.ts';
 import { dataSetOf } from '#model/backups.ts';
@@ -94,7 +95,7 @@ function cluster() {
     );
   const roots = (set: typeof DB) => state.dataSets.get(set)?.backups.map(({ root }) => root);
   const restore = (id: string) => attempt(restoreFromTrash.create(META, { id }));
-  run(init, admit('n2'), { type: 'setting.set', key: VERSION_SETTING, value: '14' });
+  run(init, admit('n2'), { type: 'setting.set', key: VERSION_SETTING, value: '15' });
   up();
   run(backupOf('shop-db', 1), backupOf('shop-db', 2), { type: 'backup.pin', set: DB, root: rootOf(1) });
   return { state, attempt, run, task, start, backupOf, up, downV, roots, restore };
@@ -258,6 +259,73 @@ describe('a task in the trash', () => {
     run({ type: 'task.remove', taskId: task('plain').id, data: true, trash: { isUnsaved: false } });
     expect(trashContents(state)).toEqual([]);
   });
+});
+
+describe('removed backups', () => {
+  const discard = (...numbers: number[]) => trashBackups.create(META, { set: DB, roots: numbers.map(rootOf) });
+  const removeTask = (task: TaskRecord): Draft => ({ type: 'task.remove', taskId: task.id });
+
+  it('keep their chunks, and return in their place without touching the task', () => {
+    const { state, run, attempt, task, backupOf, roots, restore } = cluster();
+    run(backupOf('shop-db', 3));
+    expect(attempt(discard(1, 3))).toMatchObject({ code: 'refused' });
+    expect(trashContents(state)).toEqual([]);
+    const before = task('shop-db');
+    const id = run(discard(1, 2));
+    expect(roots(DB)).toEqual([rootOf(3)]);
+    expect([...liveRoots(state)]).toEqual(expect.arrayContaining([rootOf(1), rootOf(2)]));
+    for (const { key, value } of dumpState(state)) expect(checkStatePair(key, value, state.catalog).ok, key).toBe(true);
+    expect(restore(id)).toEqual({ ok: true });
+    expect(roots(DB)).toEqual([1, 2, 3].map(rootOf));
+    expect(state.dataSets.get(DB)?.backups.map(({ pinned }) => pinned)).toEqual([true, true, undefined]);
+    expect([task('shop-db'), trashContents(state)]).toEqual([before, []]);
+  });
+
+  it('do not take the late backup of their removed task', () => {
+    const { state, run, task, backupOf } = cluster();
+    const late = backupOf('shop-db', 3, { parent: rootOf(2) });
+    run(discard(1), removeTask(task('shop-db')), late);
+    expect(liveRoots(state)).toContain(rootOf(3));
+    expect(trashContents(state)[0]?.sets.get(DB)).toMatchObject({ backups: [{ root: rootOf(1) }], branches: [] });
+  });
+
+  it('of a removed task return as they were, the newest too', () => {
+    const { state, run, task, restore } = cluster();
+    run(removeTask(task('shop-db')));
+    const before = state.dataSets.get(DB);
+    for (const removal of [discard(2), discard(1, 2), trashDataSets.create(META, { sets: [DB] })]) {
+      expect(restore(run(removal))).toEqual({ ok: true });
+      expect(state.dataSets.get(DB)).toEqual(before);
+    }
+  });
+
+  it('of a former replica return while the task runs on', () => {
+    const { state, run, attempt, task, restore } = cluster();
+    const former = dataSetOf('shop-db', 1);
+    state.dataSets.set(former, { id: former, taskId: task('shop-db').id, backups: [staged('former')], branches: [] });
+    expect(attempt(trashDataSets.create(META, { sets: [former, DB] }))).toMatchObject({ code: 'refused' });
+    const before = task('shop-db');
+    expect(restore(run(trashDataSets.create(META, { sets: [former] })))).toEqual({ ok: true });
+    expect([state.dataSets.has(former), task('shop-db')]).toEqual([true, before]);
+  });
+});
+
+it('a removed secret returns, and a later value of its name goes to the trash', () => {
+  const { state, run, restore } = cluster();
+  const name = 'k'.repeat(128);
+  const create = (byte: number) =>
+    createSecret.create(META, {
+      kind: 'secret',
+      record: { name, sealed: Uint8Array.of(byte), createdAt: 0 },
+      replace: false,
+    });
+  const value = () => SECRET_TABLES.secret.get(state, name)?.sealed[0];
+  const id = run(create(1), removeSecret.create(META, { kind: 'secret', name, trash: true }));
+  expect(value()).toBeUndefined();
+  for (const { key, value } of dumpState(state)) expect(checkStatePair(key, value, state.catalog).ok, key).toBe(true);
+  run(create(2));
+  expect([restore(id), value()]).toEqual([{ ok: true }, 1]);
+  expect([restore(String(state.applied)), value()]).toEqual([{ ok: true }, 2]);
 });
 
 describe('an entry expires', () => {

@@ -1,12 +1,10 @@
 import { Type } from 'typebox';
 import { lostWithSpecs } from '#core/backup/history-loss.ts';
-import { hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import { newestBackup } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { volumesOf } from '#model/image-volumes.ts';
 import { SlotNumber } from '#model/record-schemas.ts';
 import { Comparison, RestoreCost } from '#model/restore-needs.ts';
-import { holdsSharedVolumes } from '#model/shared-volumes.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { backupDocumentOf } from '#model/task-document-backup.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -19,7 +17,6 @@ import { comparePresent } from '#services/api/present-data.ts';
 import { whileWaited } from '#services/api/streaming.ts';
 import { restoreCost } from '#services/api/restore-plan.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '#services/api/schemas-data.ts';
-import { untilGone } from '#services/api/stop-task.ts';
 import { findTask, listing, nodeName } from '#services/api/views.ts';
 import {
   allSlotData,
@@ -31,7 +28,7 @@ import {
   viewDrill,
   viewVolume,
 } from '#services/api/views-data.ts';
-import { releaseHolds, unbranchBackup } from '../core-checks.ts';
+import { releaseHolds } from '../core-checks.ts';
 import { backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
@@ -43,7 +40,7 @@ export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
 });
 const OfTask = fields({ task: Type.Optional(Type.String({ description: 'of this task, or TASK.SLOT, only' })) });
-const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
+export const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
 
 export function dataRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
@@ -259,50 +256,6 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
     async (request) => {
       const { id } = findSlot(peer, request.params.volume);
       return await proposeCommand(ctx, `release of ${id}`, releaseHolds, { set: id });
-    },
-  );
-
-  app.delete(
-    '/volumes/:volume/backups/:backup',
-    route('operator', 'Discard a backup or branch', ChangeView, {
-      params: Type.Object({ ...VolumeParam.properties, backup: BackupId }),
-      querystring: Type.Object({ keepManual: flag('a branch that was taken as a manual backup stays as that') }),
-    }),
-    async (request) => {
-      const slot = findSlot(peer, request.params.volume);
-      const backup = findBackup(slot, request.params.backup);
-      const { root } = backup;
-      // The volume of a removed task is deleted with its last backup.
-      if (slot.task === undefined && backup === newestBackup(slot.set) && hasUnsavedWrites(peer.state(), slot.id))
-        throw new TaskOrgError('refused', `the replicated volume of ${slot.id} has newer data than this backup`, {
-          hint: `deploy its task again first, or delete all of its data with task-org volume rm ${slot.id}`,
-        });
-      if (request.query.keepManual && backup.pinned && 'reason' in backup)
-        return await proposeCommand(ctx, 'discard', unbranchBackup, { set: slot.id, root });
-      return await proposeOrThrow(ctx, 'discard', { type: 'backup.drop', set: slot.id, roots: [root], all: false });
-    },
-  );
-
-  app.delete(
-    '/volumes/:volume',
-    route(
-      'operator',
-      'Delete the backups, branches and local data of a removed task, or of the shared volumes of jobs',
-      ChangeView,
-      { params: VolumeParam },
-    ),
-    async (request) => {
-      const { id, task } = findSlot(peer, request.params.volume);
-      if (task !== undefined && holdsSharedVolumes(task.spec)) {
-        // A cancelled job may still be stopping. The removal itself is refused while a job runs.
-        if (task.desired === 'stopped') await untilGone(ctx, task);
-        return await proposeOrThrow(ctx, `volume rm ${id}`, { type: 'task.remove', taskId: task.id, data: true });
-      }
-      if (task !== undefined)
-        throw new TaskOrgError('refused', `${id} is the data of a task that is there`, {
-          hint: `task-org rm --volumes ${task.spec.name} removes both`,
-        });
-      return await proposeOrThrow(ctx, `volume rm ${id}`, { type: 'backup.drop', set: id, roots: [], all: true });
     },
   );
 }

@@ -2,6 +2,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { isNamed, listTrash, recallBackup, restoreEntry, showTrash } from '#features/data/trash/cli.ts';
 import type { TrashView } from '#features/data/trash/schemas.ts';
+import { describeSubject } from '#features/data/trash/text.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 import { age, type Listing, note } from '#terminal/output.ts';
@@ -9,7 +10,7 @@ import { restoreFromTrashCommand } from '#terminal/trash-note.ts';
 import { untilRunning } from './outcome.ts';
 import { type Flags, invalid, type Names } from './request.ts';
 
-// A stack or a task that a command has deleted.
+// What a command has moved to the trash.
 
 /** Newest first. */
 export async function trashedUnder(client: ApiClient, { task, stack }: Names): Promise<TrashView[]> {
@@ -17,7 +18,7 @@ export async function trashedUnder(client: ApiClient, { task, stack }: Names): P
 }
 
 export const trashHint = (entry: TrashView): string =>
-  `the ${entry.kind} ${entry.name} that was deleted ${age(entry.at)} is in the trash: ${restoreFromTrashCommand(entry)}`;
+  `the ${describeSubject(entry)} that was deleted ${age(entry.at)} is in the trash: ${restoreFromTrashCommand(entry)}`;
 
 /** `restore --trash`. Without a name and an id it lists the trash. */
 export async function restoreFromTrash(client: ApiClient, names: Names | undefined, flags: Flags): Promise<void> {
@@ -51,7 +52,10 @@ export async function restoreFromTrash(client: ApiClient, names: Names | undefin
     showTrash(entries, {});
     note(`This is the newest of these, ${entry.id}. For another, add its id after --trash.`);
   }
-  if (await restoreEntry(client, entry, flags)) await untilRunning(client, entry);
+  if (!(await restoreEntry(client, entry, flags))) return;
+  const { kind, name } = entry;
+  if (kind === 'stack' || kind === 'task') await untilRunning(client, { kind, name });
+  else note(`The ${describeSubject(entry)} is back.`);
 }
 
 /** Lets `--backup ID` name a backup that is only in the trash. Returns false if a dry run ends here. */

@@ -1,3 +1,4 @@
+import { ownerOf } from '#core/state/apply-data.ts';
 import { taskSubmit } from '#core/state/apply-tasks.ts';
 import { addEvent, deleteDataSet, putDataSet } from '#core/state/change.ts';
 import { defineCommand, tableOf } from '#core/state/descriptors.ts';
@@ -27,6 +28,7 @@ import { referencesOf } from '#model/task-secrets.ts';
 import { checkFeatures } from '#features/applications/compose/core.ts';
 import { STACK_LIMITS, type StackRecord, stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { hasSecret, SECRET_TABLES } from '#features/applications/secrets/model.ts';
+import { backupsRefusal, displaceSecret, putBackups, secretRefusal } from './restore-parts.ts';
 
 // Brings an entry of the trash back in one log entry: its data, its other records and its tasks.
 
@@ -42,15 +44,23 @@ export const ownSets = ({ sets, volumes }: Trashed): DataSetId[] =>
 
 /** Those of the entry's names under which the cluster has other data now. */
 export const takenSets = (state: ClusterState, entry: Trashed): DataSetId[] =>
-  ownSets(entry).filter((id) => state.dataSets.has(id) || replicatedVolumes.get(state, id) !== undefined);
+  entry.kind === 'backups'
+    ? []
+    : ownSets(entry).filter((id) => state.dataSets.has(id) || replicatedVolumes.get(state, id) !== undefined);
 
 /** The tasks that have to be removed before the entry can come back. */
-export function successorsOf(state: ClusterState, { kind, name }: Trashed): TaskRecord[] {
-  return kind === 'stack' ? stackTasks(state, name) : [taskNamed(state, name) ?? []].flat();
+export function successorsOf(state: ClusterState, entry: Trashed): TaskRecord[] {
+  const { kind, name, isPartial } = entry;
+  if (kind === 'stack') return stackTasks(state, name);
+  // A task that was scaled down has no use for the data of its former replicas.
+  const isInTheWay = kind === 'task' && (!isPartial || ownSets(entry).some((id) => ownerOf(state, id) !== undefined));
+  return isInTheWay ? [taskNamed(state, name) ?? []].flat() : [];
 }
 
 /** Why the entry could not come back, even once its successors are removed. */
 export function restoreRefusal(present: ClusterState, entry: Trashed): Refusal | undefined {
+  if (entry.kind === 'backups') return backupsRefusal(present, entry);
+  if (entry.kind === 'secret' || entry.kind === 'config') return secretRefusal(present, entry.kind, entry);
   const volumes = new Map(replicatedVolumes.all(present));
   for (const id of ownSets(entry)) volumes.delete(id);
   const tables = new Map(present.tables).set(replicatedVolumes.prefix, volumes);
@@ -62,7 +72,7 @@ export function restoreRefusal(present: ClusterState, entry: Trashed): Refusal |
   const specs = [...entry.specs.values()];
   const names = [...entry.specs.keys(), ...ownSets(entry).map((id) => partsOfDataSet(id).taskName)];
   const taken = names.find((name) => state.taskNames.has(name));
-  if (taken !== undefined)
+  if (taken !== undefined && !(entry.kind === 'task' && entry.isPartial))
     return refused('name_in_use', `a task called ${taken} exists outside stack ${entry.name}; remove it first`);
   const missing = specs
     .flatMap(referencesOf)
@@ -110,7 +120,9 @@ export const restoreFromTrash = defineCommand({
     if (refusal !== undefined) return refusal;
     deleteTrashEntries(change, [id]);
     displaceData(change, entry);
-    putData(change, entry);
+    if (entry.kind === 'secret' || entry.kind === 'config') displaceSecret(change, entry.kind, entry.name);
+    if (entry.kind === 'backups') putBackups(change, entry);
+    else putData(change, entry);
     putRecords(change, entry);
     const [nonce, expiresAt] = [`trash.${index}`, wallMs(at + 1)];
     for (const spec of entry.specs.values()) {
@@ -127,7 +139,8 @@ function displaceData(change: Change, entry: Trashed): void {
   const taken = takenSets(change.state, entry);
   if (taken.length === 0) return;
   const displacing = { ...change };
-  openTrash(displacing, { kind: entry.kind, name: entry.name, ...(entry.kind === 'stack' && { isPartial: true }) }, []);
+  const isPartial = entry.kind === 'stack' || entry.isPartial;
+  openTrash(displacing, { kind: entry.kind, name: entry.name, ...(isPartial && { isPartial }) }, []);
   for (const id of taken) {
     const set = change.state.dataSets.get(id);
     if (set !== undefined) deleteDataSet(displacing, set);

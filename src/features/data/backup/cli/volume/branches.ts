@@ -2,10 +2,11 @@ import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TreeChange } from '#ports/data-trees.ts';
+import type { RemovalView } from '#services/api/schemas-trash.ts';
 import { clientAction, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { noteFreedSpace } from '#terminal/freed-space.ts';
 import { bytes, type ListOptions, note, print, printList } from '#terminal/output.ts';
+import { noteDeletedData } from '#terminal/trash-note.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { backupColumns, listBackups } from '../backup/ls.ts';
 import { restoreFrom } from '../backup/restore.ts';
@@ -60,21 +61,17 @@ export function branchCommands(volume: Command): void {
 
   const discard = volume
     .command('discard <task> <branch...>')
-    .description('permanently remove branches, or backups other than the newest')
+    .description('move branches, or backups other than the newest, to the trash')
     .option('-y, --yes', 'do not ask');
   discard.addHelpText('after', examples('task-org volume discard db 4x7aqz2ldm3e'));
   clientAction(discard, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
-    await confirm(`Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} permanently?`, options.yes);
-    for (const id of ids) {
-      await client.json(
-        'DELETE',
-        `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}?keepManual=true`,
-      );
-      print(id);
-    }
+    await confirm(`Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task}?`, options.yes);
+    const route = `/v1/volumes/${encodeURIComponent(task)}/discard`;
+    const { trash } = await client.json<RemovalView>('POST', route, { backups: ids, keepManual: true });
+    for (const id of ids) print(id);
     const { items } = await listBackups(client, task).catch(() => ({ items: [] }));
     const manual = ids.filter((one) => items.some((kept) => kept.pinned && kept.id.endsWith(one)));
     for (const id of manual) note(`${id} stays as a manual backup, until task-org backup rm ${task} ${id}`);
-    if (manual.length < ids.length) noteFreedSpace();
+    if (manual.length < ids.length) noteDeletedData(trash, `that part of the history of ${task}`);
   });
 }
