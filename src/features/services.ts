@@ -172,7 +172,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     machine,
     createBugReportService(ctx),
     createCodeRunService(ctx, blobs, images),
-    createRollingUpdateService(ctx, images, hasSecret, backup.startsFrom),
+    createRollingUpdateService(ctx, images, hasSecret),
     createJobService(ctx),
     chains,
     jobFiles,

@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { expectOpenToClients } from '#core/state/closed-stacks.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ExecOptions } from '#ports/runtime.ts';
 import { decodeFrames } from '../remote/stream-frames.ts';
@@ -38,6 +39,7 @@ export function replicaRoutes(app: Routes, ctx: ApiContext): void {
       if (options.detach) expectVersion(ctx, DETACH_SINCE, 'exec --detach');
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
+      expectOpenToClients(peer.state(), task.spec);
       ctx.remote.expectReplica(task, request.query.slot ?? 0);
       return sendFrames(reply, (gone) => {
         const input = decodeFrames(request.body as AsyncIterable<Uint8Array>);

@@ -52,10 +52,15 @@ describe('updates', { timeout: 180_000 }, () => {
     expect(items.map(({ backups }) => backups.length)).toEqual([1, 1, 0]);
   });
 
-  it('apply --wait fails when the update is rolled back', async () => {
-    const ran = await apply({ ...db('3'), command: ['false'], restart: 'no' });
-    expect(ran).toMatchObject({ code: 1, stderr: expect.stringContaining('update of db rolled back') });
-    expect(await ok('history', 'db')).toMatch(/\n4 .* failed .*code 1\n5 .* rolled-back .*rollback to 3/);
+  it('apply fails with the update, and prints the way back', async () => {
+    const ran = await cluster.cli(
+      1,
+      ['apply', '-f', '-'],
+      JSON.stringify({ ...db('3'), command: ['false'], restart: 'no' }),
+    );
+    expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/update of db paused.*rollback db --to 3/) });
+    await ok('rollback', 'db', '--to', '3');
+    expect(await ok('history', 'db')).toMatch(/\n4 .* failed .*code 1.*\n5 .* completed .*rollback to 3/);
   });
 
   it('what-if, drill, export and migrate take a stack; rebalance spreads it again', async () => {
@@ -109,7 +114,8 @@ describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
       });
     await deploy(app(name, 1, fields));
     const ran = await apply(app(name, 2, fields, 'echo converting >> data/log; sleep 9999 & wait'));
-    expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/rolled back: .*kept as a branch/) });
+    expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/paused: .*--to 1 --with-data/) });
+    await ok('rollback', name, '--to', '1', '--with-data', '-y');
     await untilLog(name, 'start-1 ready stop-1 start-1 ready');
     const isInBranch = async () => {
       const logs = [];
@@ -119,7 +125,8 @@ describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
     };
     await vi.waitFor(async () => expect(await isInBranch()).toBe(true), POLLING);
   }
-  it('that was never healthy takes its data back, and keeps its writes', () => takesDataBack('plain', {}));
+  it('that was never healthy goes back with its data on request, and keeps its writes', () =>
+    takesDataBack('plain', {}));
   it.skipIf(lacks('soak'))('does so for the only writer of a group', () =>
     takesDataBack('member', { group: 'holder' }),
   );

@@ -16,8 +16,8 @@ export function applyCommand(program: Command): void {
     .command('apply')
     .description('create or update tasks from a file, and start those that are stopped')
     .requiredOption('-f, --file <file>', 'task documents in YAML or JSON, or a Compose file; - for standard input')
-    .option('--wait', 'return when updates are rolled out and all have run for a second, or ended')
-    .option('--wait-timeout <duration>', 'timeout for --wait', wholeSeconds(1), 60)
+    .option('--wait', 'return only when all tasks have run for a second, or ended')
+    .option('--wait-timeout <duration>', 'timeout for --wait, and for an update without progress', wholeSeconds(1), 60)
     .option('-y, --yes', YES_TO_LOSS);
   command.addHelpText(
     'after',
@@ -66,7 +66,7 @@ export function applyCommand(program: Command): void {
         ids.push(id);
         print(`${name} ${done}`);
       }
-      if (options.wait) for (const id of updated) await waitForUpdate(client, id, options.waitTimeout * 1000);
+      for (const id of updated) await waitForUpdate(client, id, options.waitTimeout * 1000);
       if (options.wait) for (const id of ids) await waitForTask(client, id, options.waitTimeout * 1000);
     },
   );

@@ -1,6 +1,7 @@
 import type { Readable } from 'node:stream';
 import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
+import { expectOpenToClients } from '#core/state/closed-stacks.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { readUpTo } from '#model/read-up-to.ts';
@@ -108,6 +109,7 @@ async function openAccess(
       hint: 'task-org exec runs tar or ps beside it',
     });
   expectVersion(api, CONTAINER_ACCESS_SINCE, "reaching a container's files and processes");
+  if (action === 'write') expectOpenToClients(peer.state(), task.spec);
   const { slot = 0, path = '/', asUser = false } = request.query;
   const { node, replicaId } = api.remote.expectReplica(task, slot);
   const message: AccessRequest = { action, taskId: task.id, slot, replicaId, path, asUser };

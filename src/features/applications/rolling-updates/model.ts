@@ -11,6 +11,8 @@ import { replacesShare, withoutRememberedShares } from '#model/shares.ts';
 
 export const REVISIONS_KEPT = 10;
 export const MAX_MESSAGE = 1024;
+/** First records version in which a failed rollout restores no backup, and counts the data of other tasks. */
+export const NO_DATA_ROLLBACK_VERSION = 15;
 
 export const Slots = Type.Array(SlotNumber, { maxItems: LIMITS.replicasPerTask });
 
@@ -26,12 +28,10 @@ const Rollout = Type.Object({
   passed: Slots,
   /** Slots whose machine has yet to name the last backup of the old version, with that version's revision. */
   unsaved: Type.Array(Type.Object({ slot: SlotNumber, revision: Whole(1) })),
-  // The rest is recorded only while data is at risk (core/data-risk.ts). Since version 9.
-  /** Slots whose kept backup is exactly what the new version started from. */
+  // The rest exists since version 9. `exact` and `started` are only in the logs of earlier releases (core/earlier-recovery.ts).
   exact: Type.Optional(Slots),
-  /** Slots in which the new version was seen to run. */
   started: Type.Optional(Slots),
-  /** A replica of the new version has been healthy. */
+  /** A replica of the new version has been healthy. Recorded only while its own data is at risk. */
   hasServed: Type.Optional(Type.Literal(true)),
   /** It replaced an unfinished update, whose version may have changed the data too. */
   isSuccessor: Type.Optional(Type.Literal(true)),

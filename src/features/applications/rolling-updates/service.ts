@@ -1,6 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { DesiredReplica } from '#core/reconcile/types.ts';
-import { type ChunkId, newestBackup } from '#model/backups.ts';
+import { newestBackup } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { taskId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
@@ -10,7 +9,6 @@ import { expectOk } from '#services/api/context.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { reportBackup, reportImage } from './core/commands.ts';
-import { putsDataAtRisk } from './core/data-risk.ts';
 import { dataSetAt, revisionOf } from './core/history.ts';
 import { MAX_MESSAGE, rollouts } from './model.ts';
 import type { HasSecret } from './rollback.ts';
@@ -23,15 +21,11 @@ const FETCH_ATTEMPTS = 3;
 const RETRY_MS = 1_000;
 const REPORT_TIMEOUT_MS = 5_000;
 
-/** Whether a replica that is about to start will find exactly that backup. */
-type StartsFrom = (replica: DesiredReplica, root: ChunkId) => Promise<boolean>;
-
 /** A machine's part of a rollout: it fetches the new image ahead, and names the last backup of the old version. */
 export function createRollingUpdateService(
   ctx: FeatureContext,
   images: FeatureService,
   hasSecret: HasSecret,
-  startsFrom: StartsFrom,
 ): FeatureService {
   const { peer } = ctx.driver;
   const fetches = new Map<string, AbortController>();
@@ -62,7 +56,7 @@ export function createRollingUpdateService(
   return {
     views: { dataWarnings: (set) => otherVersionWarnings(peer.state(), set) },
     routes: (app, api) => rolloutRoutes(app, api, hasSecret),
-    preStart: keepLastBackup(ctx, () => backups, startsFrom),
+    preStart: keepLastBackup(ctx, () => backups),
     start: (api) => {
       backups = api.data;
       unsubscribe = ctx.notices.subscribe(({ type }) => {
@@ -113,11 +107,7 @@ async function fetchAndReport(
 }
 
 /** Between the old replica's stop and the new one's first start, the newest backup is the old version's final state. */
-function keepLastBackup(
-  { driver, clock, log }: FeatureContext,
-  backups: () => TaskBackups | undefined,
-  startsFrom: StartsFrom,
-): PreStartHook {
+function keepLastBackup({ driver, clock, log }: FeatureContext, backups: () => TaskBackups | undefined): PreStartHook {
   const { peer } = driver;
   /** Replicas that started without their report: later backups hold what the new version wrote. */
   const missed = new Set<string>();
@@ -130,27 +120,21 @@ function keepLastBackup(
     const rollout = rollouts.get(peer.state(), id);
     if (!rollout?.unsaved.some((one) => one.slot === slot)) return replica;
     if (set === undefined || task?.specVersion !== replica.specVersion || missed.has(key)) return replica;
-    const isMember = replica.spec.group !== undefined;
     // A member of a group takes no backup as it stops.
-    const fresh =
-      isMember &&
-      (await backups()
+    if (replica.spec.group !== undefined)
+      await backups()
         ?.backUpNow(set, peer.self, signal)
         .catch((error: unknown) =>
           log.warn({ set, error: String(error) }, 'no fresh backup before an update; the newest is kept'),
-        ));
+        );
     const limited = AbortSignal.any([signal, AbortSignal.timeout(REPORT_TIMEOUT_MS)]);
     const what = 'keeping the backup from before the update';
     try {
       expectOk(await unlessAborted(driver.readCurrent(), limited), what);
       const root = newestBackup(peer.state().dataSets.get(set))?.root ?? null;
-      const isExact =
-        root !== null &&
-        putsDataAtRisk(peer.state(), task, rollout) &&
-        (isMember ? fresh === root : await startsFrom(replica, root));
       const report = reportBackup.create(
         { by: peer.self, at: clock.wall() },
-        { taskId: id, revision: revisionOf(task), slot, root, ...(isExact && { isExact }) },
+        { taskId: id, revision: revisionOf(task), slot, root },
       );
       expectOk(await unlessAborted(driver.propose(report), limited), what);
     } catch (error) {

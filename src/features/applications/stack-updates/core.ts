@@ -17,7 +17,7 @@ export { beginEdit } from './core/commands.ts';
 export { isHealthy, problemOf, reportOf } from './core/health.ts';
 export { pauseWarnings } from './core/pause-warnings.ts';
 export { isStopped, pausedUpdate, servicesOf } from './core/plan.ts';
-export { dataElsewhere, isTunnel } from './core/reach.ts';
+export { dataElsewhere } from './core/reach.ts';
 export { abandonTrial } from './core/trials.ts';
 export { adviseAfter, describeCommit, describeUpdate } from './core/text.ts';
 

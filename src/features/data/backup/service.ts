@@ -3,8 +3,7 @@ import { isUnderPressure } from '#adapters/host/pressure.ts';
 import { withDeferredStamps } from '#adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '#adapters/data-dir/local-data.ts';
 import type { ReadingBudget } from '#core/backup/reading-budget.ts';
-import type { DesiredReplica } from '#core/reconcile/types.ts';
-import type { ChunkId, DataSetId } from '#model/backups.ts';
+import type { DataSetId } from '#model/backups.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { TaskBackups } from '#ports/task-backups.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
@@ -25,7 +24,6 @@ import { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
 import { type RunningPart, withRunningPart } from './service/running-data.ts';
 import { openReadingBudget } from './service/saved-checks.ts';
 import { hasLastBackup } from './service/save-stopped.ts';
-import { startsFrom } from './service/starting-data.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
 import { standbyFacts } from './service/standby-status.ts';
@@ -87,8 +85,6 @@ export interface BackupService extends FeatureService {
     signal: AbortSignal,
     work: (part: RunningPart) => Promise<T>,
   ): Promise<T | undefined>;
-  /** Whether a replica that is about to start will find exactly that backup. */
-  startsFrom(replica: DesiredReplica, root: ChunkId): Promise<boolean>;
   /** Whether a backup has everything that the slot's stopped replica wrote on this machine. */
   isSaved(set: DataSetId): Promise<boolean>;
   /** Waits for a data set's lock instead. A restore or a final backup cancels the work. */
@@ -164,7 +160,6 @@ export async function createBackupService(
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
     withRunningPart: (...args) => withRunningPart(ctx, ...args),
-    startsFrom: (replica, root) => startsFrom(ctx, replica, root),
     // A replicated volume's stamp cannot be read once it is unmounted.
     isSaved: async (set) => scheduler.wasSavedAtStop(set) || (await hasLastBackup(ctx, set)),
     betweenBackups: ctx.locks.run,

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { PassThrough, Readable } from 'node:stream';
 import { Type } from 'typebox';
+import { expectOpenToClients } from '#core/state/closed-stacks.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { bytesOf, fields, route, type Routes, TaskParam } from '#services/api/openapi.ts';
@@ -33,6 +34,7 @@ export function terminalRoutes(app: Routes, api: ApiContext): void {
     ),
     ({ params, body: { slot, command, size } }, reply) => {
       const task = findTask(api.driver.peer, params.task);
+      expectOpenToClients(api.driver.peer.state(), task.spec);
       api.remote.expectReplica(task, slot);
       if (inputs.size >= MAX_TERMINALS)
         throw new TaskOrgError('busy', `${MAX_TERMINALS} terminals are open on this peer`, { hint: 'close one' });

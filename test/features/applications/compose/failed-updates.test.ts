@@ -26,6 +26,34 @@ it('up fails if the version that it returns to stays unhealthy', async () => {
   await expect(up([view('db', 'rolling-back', 'unhealthy', 'crashed')])).rejects.toThrow('db rolling back: crashed');
 });
 
+describe('a service whose earlier update is paused', () => {
+  const app = (progress: string) => ({
+    ...view('app', 'paused', progress, 'to go back'),
+    slots: [{ state: 'running' }],
+    ingress: [],
+  });
+  function upWith(action: string, ...progress: string[]): Promise<void> {
+    const client = { get: async () => ({ tasks: [app(progress.shift() ?? '')] }) } as unknown as ApiClient;
+    const steps = [
+      { task: 'app', action: 'unchanged', revision: 3 },
+      { task: 'db', action, revision: 1 },
+    ];
+    return waitForStack(client, 'shop', ['app'], { steps: steps as DeployView['steps'] });
+  }
+
+  it('may be repaired by the change of another', () => upWith('update', 'waiting', 'started', 'ready'));
+
+  it('fails an up that changes nothing', async () => {
+    await expect(upWith('unchanged', 'started')).rejects.toThrow('update of app paused: to go back');
+  });
+});
+
+it('after a failed migration, up prints the way back of the service that waited for it', async () => {
+  const migration = view('db', 'completed', 'failed', '');
+  const answers = [view('web', 'updating', 'waiting', ''), view('web', 'paused', 'waiting', 'to go back')];
+  await expect(up(...answers.map((one) => [migration, one]))).rejects.toThrow('update of web paused: to go back');
+});
+
 it('a timeout names the service that is stuck, not one that is still starting', async () => {
   const task = (name: string, state: string) => ({
     ...{ name, service: name, node: '', error: '', state, progress: 'waiting' },

@@ -6,6 +6,7 @@ import { taskId } from '#model/ids.ts';
 import { OWNER_COMMAND } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
+import { DEFAULT_UPDATE_POLICY } from '#model/update-policy.ts';
 import { assign, choose, commit, desire, POLICY, rootOf, submit, taken, update } from '#test/core/state/fixtures.ts';
 import { records } from './records.ts';
 
@@ -16,7 +17,7 @@ const SERVICE = { stack: 'shop', service: 'app' };
 const CRASHED = { state: 'backoff', exitCode: 1, restarts: 1 } as const;
 
 /** Version `old` of `app`, whose slots have the backups 10, 20 and so on. */
-function deployed(spec: Partial<TaskSpec>, version = 9) {
+function deployed(spec: Partial<TaskSpec>, version = 15) {
   const cluster = records({ ...spec, args: ['old'] }, version);
   const { run, send, report, wait, task, g } = cluster;
   for (const { slot } of task().slots) {
@@ -45,9 +46,11 @@ const WITH_DATA = { status: 'rolling-back', runs: 'old', slot: 'pending' };
 const PLAIN = { status: 'rolling-back', runs: 'old', slot: 'assigned' };
 const paused = (why: string) => ({ status: 'paused', runs: 'new', message: expect.stringContaining(why) });
 
-describe('a version that never became healthy', () => {
+describe('in the log of an earlier release, a version that never became healthy', () => {
+  const deployedEarlier = (spec: Partial<TaskSpec>) => deployed(spec, 14);
+
   it('is rolled back with the data of its slot only, and all its writes become branches', () => {
-    const { upgrade, fail, outcome, run, state, task, set, g } = deployed({ ...DATA, replicas: 2 });
+    const { upgrade, fail, outcome, run, state, task, set, g } = deployedEarlier({ ...DATA, replicas: 2 });
     upgrade();
     run(commit('app', 0, taken(11, g, 2)));
     fail();
@@ -60,7 +63,7 @@ describe('a version that never became healthy', () => {
   });
 
   it('cannot replace a kept backup that had been restored before', () => {
-    const { upgrade, fail, run, state, task, report, g } = deployed(DATA);
+    const { upgrade, fail, run, state, task, report, g } = deployedEarlier(DATA);
     for (const command of [desire('app', 'stopped'), choose('app', 0, 10), desire('app', 'running')]) run(command);
     run(assign('app', 0, g + 1, 'n1'));
     report({});
@@ -74,7 +77,7 @@ describe('a version that never became healthy', () => {
     ['app:2', paused('task-org restore app --at ')],
     ['app:1', WITH_DATA],
   ])('is paused if compose run has used another image on its data: %s', (image, expected) => {
-    const { upgrade, fail, outcome, run, task } = deployed({ ...DATA, ...SERVICE, image: 'app:1' });
+    const { upgrade, fail, outcome, run, task } = deployedEarlier({ ...DATA, ...SERVICE, image: 'app:1' });
     const { service: _, backup: _backup, ...own } = task().spec;
     const spec = { ...own, name: 'migrate', image, group: 'app', oneOff: { service: 'app' } };
     run({ type: 'feature', name: 'stack.run', body: { id: 'migrate', spec } });
@@ -93,7 +96,7 @@ describe('a version that never became healthy', () => {
     ['no backup from before', { ...DATA, replicas: 1 }, { root: rootOf('other') }],
     ['onPartition: keep', { ...DATA, onPartition: 'keep' }],
   ])('is paused if its data cannot be restored: %s', (why, spec, saved) => {
-    const { upgrade, fail, outcome, run, set } = deployed(spec);
+    const { upgrade, fail, outcome, run, set } = deployedEarlier(spec);
     if (why === 'no backup from before') run({ type: 'backup.drop', set: dataSetOf('app', 0), roots: [], all: true });
     upgrade(undefined, saved);
     fail();
@@ -103,7 +106,7 @@ describe('a version that never became healthy', () => {
   });
 
   it('is paused if an image volume has no backup', () => {
-    const { upgrade, fail, outcome, run } = deployed({});
+    const { upgrade, fail, outcome, run } = deployedEarlier({});
     run({ type: 'task.image-volumes', taskId: taskId('app'), specVersion: 1, volumes: [VOLUME] });
     upgrade();
     fail();
@@ -114,7 +117,7 @@ describe('a version that never became healthy', () => {
     [true, WITH_DATA],
     [false, paused('also written by other')],
   ])('in a group whose other member only reads: %s', (readOnly, expected) => {
-    const { upgrade, fail, outcome, run, state } = deployed({});
+    const { upgrade, fail, outcome, run, state } = deployedEarlier({});
     run(submit('owner', { ...DATA, stack: 'shop', runtime: 'process', command: OWNER_COMMAND }));
     const owner = () => state.tasks.get(taskId('owner'))?.slots[0];
     const g = (owner()?.generation.g ?? 0) + 1;
@@ -135,7 +138,7 @@ describe('a version that never became healthy', () => {
   });
 
   it('is paused if it replaced an unfinished update, although it never started itself', () => {
-    const { upgrade, report, fail, outcome } = deployed({ ...DATA, ...SERVICE });
+    const { upgrade, report, fail, outcome } = deployedEarlier({ ...DATA, ...SERVICE });
     upgrade({ args: ['first'] });
     report({ health: 'unhealthy' });
     upgrade();
@@ -150,7 +153,7 @@ describe('a version that has served is paused', () => {
     ['only its machine saw it', { health: 'starting' }, { ...CRASHED, hasServed: true }],
     ['it ran for seconds without a check', {}, CRASHED],
   ])('if %s', (_, first, last) => {
-    const { upgrade, report, wait, changeMaster, fail, outcome } = deployed(DATA);
+    const { upgrade, report, wait, changeMaster, fail, outcome } = deployed(DATA, 14);
     upgrade();
     report(first);
     wait(3);
@@ -173,8 +176,6 @@ describe('a version that has served is paused', () => {
 it.each<[string, Partial<TaskSpec>, Partial<TaskSpec>, Partial<ReplicaFact>, number?]>([
   ['has no data', {}, { args: ['new'] }, { ...CRASHED, hasServed: true }],
   ['only reads', { volumes: [{ ...VOLUME, readOnly: true }] }, { args: ['new'] }, CRASHED],
-  ['had no data before', {}, { ...NO_BACKUP, args: ['new'] }, CRASHED],
-  ['could not start', NO_BACKUP, { args: ['new'] }, { state: 'failed', startedAt: null }],
   ['changed only a limit', DATA, { memoryBytes: 1 << 24 }, { ...CRASHED, hasServed: true }],
   ['is in a cluster of version 8', NO_BACKUP, { args: ['new'] }, CRASHED, 8],
 ])('a task that %s is rolled back without its data', (_, spec, change, fact, version) => {
@@ -182,6 +183,129 @@ it.each<[string, Partial<TaskSpec>, Partial<TaskSpec>, Partial<ReplicaFact>, num
   upgrade(change, {});
   fail(fact);
   expect(outcome()).toMatchObject(PLAIN);
+});
+
+describe('a failed version stays, and no data goes back,', () => {
+  const NEVER_STARTED = { state: 'failed', startedAt: null } as const;
+  const CONTAINER = { runtime: 'docker', image: 'app:1' } as const;
+  const on = (name: string) => ({ networks: [{ name, aliases: [] }] });
+
+  it('although it was never healthy and the backup from before is exact', () => {
+    const { upgrade, fail, outcome, run, set, g } = deployed(DATA);
+    upgrade();
+    run(commit('app', 0, taken(11, g, 2)));
+    fail();
+    expect(outcome()).toMatchObject({ ...paused('task-org rollback app --to 1 --with-data'), slot: 'assigned' });
+    expect([set()?.backups.at(-1)?.root, set()?.branches]).toEqual([rootOf(11), []]);
+  });
+
+  it.each<[string, Partial<TaskSpec>, Partial<TaskSpec>, Partial<ReplicaFact>]>([
+    ['has the first volume', {}, { ...NO_BACKUP, args: ['new'] }, CRASHED],
+    ['is reported as not started', NO_BACKUP, { args: ['new'] }, NEVER_STARTED],
+    [
+      'is labelled as using external data',
+      { labels: { 'task-org.external-data': 'true' } },
+      { args: ['new'] },
+      CRASHED,
+    ],
+  ])('if it %s', (_, spec, change, fact) => {
+    const { upgrade, fail, outcome } = deployed(spec);
+    upgrade(change);
+    fail(fact);
+    expect(outcome()).toMatchObject(paused('It stays in place'));
+  });
+
+  const stays = paused('it may have changed the data of db');
+  const proxy = { ports: [{ host: 443, container: 443, protocol: 'tcp' as const }] };
+  it.each<[string, Partial<TaskSpec>, Partial<TaskSpec>, object]>([
+    ['of its stack', { ...SERVICE, ...on('front') }, { stack: 'shop', ...on('back') }, stays],
+    ['on the default network', {}, {}, stays],
+    ['of another stack on its network', { ...SERVICE, ...on('back') }, { stack: 'data', ...on('back') }, stays],
+    ['that it depends on', { ...on('front'), dependsOn: [{ task: 'db' }] }, on('back'), stays],
+    ['that its machine reaches', on('host'), { image: 'postgres:17', ...on('back') }, stays],
+    ['on another network, unlike', on('front'), on('back'), PLAIN],
+    ['that is its reverse proxy, unlike', {}, proxy, PLAIN],
+  ])('beside a task with data %s', (_, own, theirs, expected) => {
+    const { upgrade, fail, outcome, run } = deployed({ ...CONTAINER, ...own });
+    run(submit('db', { ...CONTAINER, ...DATA, ...theirs }));
+    upgrade();
+    fail();
+    expect(outcome()).toMatchObject(expected);
+  });
+
+  it('unless no replica was replaced yet', () => {
+    const { run, send, wait, task } = deployed({ ...CONTAINER, ...DATA });
+    run(update('app', { ...CONTAINER, ...DATA, image: 'app:typo' }));
+    send('rollout.fetched', { error: 'no such image' });
+    wait(2);
+    expect(task()).toMatchObject({ specVersion: 1, update: { status: 'rolled-back' } });
+  });
+
+  it('also if a further version fails before it replaces anything', () => {
+    const { upgrade, fail, run, send, wait, outcome } = deployed({ ...CONTAINER, ...SERVICE });
+    run(submit('db', { ...DATA, stack: 'shop' }));
+    upgrade();
+    fail();
+    run(update('app', { ...CONTAINER, ...SERVICE, image: 'app:typo' }));
+    send('rollout.fetched', { error: 'no such image' });
+    wait(2);
+    expect(outcome()).toMatchObject(paused('--to 1'));
+  });
+
+  it('until it has worked for a minute, which completes the update', () => {
+    const { upgrade, fail, report, wait, outcome } = deployed(DATA);
+    upgrade();
+    fail();
+    for (const restarts of [2, 3]) {
+      report({ restarts });
+      wait(50);
+    }
+    expect(outcome().status).toBe('paused');
+    wait(20);
+    expect(outcome()).toMatchObject({ status: 'completed', message: '', runs: 'new' });
+  });
+});
+
+describe('a migration that is deployed with the new version', () => {
+  const app: Partial<TaskSpec> = { ...SERVICE, replicas: 2, dependsOn: [{ task: 'migrate', condition: 'completed' }] };
+  function migrating(fields: Partial<TaskSpec> = {}) {
+    const cluster = deployed({ ...app, ...fields });
+    const { run } = cluster;
+    run(submit('db', { ...DATA, stack: 'shop' }));
+    run(submit('migrate', { stack: 'shop', service: 'migrate' }));
+    run(assign('migrate', 0, 1, 'n1'));
+    run(update('migrate', { stack: 'shop', service: 'migrate', args: ['new'] }));
+    cluster.upgrade();
+    const versions = () => [0, 1].map((slot) => taskAt(cluster.task(), slot).spec.args[0]);
+    const waitFor = (isBlocked: boolean) => {
+      const cause = { kind: 'dependency', task: 'migrate', isBlocked } as const;
+      for (const slot of [0, 1]) cluster.report({ slot, state: 'preparing', startedAt: null, cause });
+    };
+    return { ...cluster, versions, waitFor };
+  }
+
+  it('stops all old replicas, has no deadline, and does not bring them back if it fails', () => {
+    const { versions, waitFor, wait, outcome, run } = migrating();
+    expect(versions()).toEqual(['new', 'new']);
+    waitFor(false);
+    run({
+      type: 'feature',
+      name: 'rollout.advance',
+      body: { taskId: 'migrate', revision: 2, step: { action: 'complete' } },
+    });
+    wait(400);
+    expect(outcome().status).toBe('updating');
+    waitFor(true);
+    wait(2);
+    expect(outcome()).toMatchObject(paused('its dependency migrate did not complete'));
+    expect(outcome().message).toMatch(
+      /task-org compose -p shop stop; task-org restore --stack shop --at \S+Z; task-org rollback app/,
+    );
+  });
+
+  it('runs beside the old replicas of a task with its own update policy', () => {
+    expect(migrating({ update: DEFAULT_UPDATE_POLICY }).versions()).toEqual(['old', 'old']);
+  });
 });
 
 describe('a Compose service', () => {
@@ -211,6 +335,6 @@ describe('a Compose service', () => {
       report({ health: 'starting', restarts });
       wait(3);
     }
-    expect(outcome()).toMatchObject(WITH_DATA);
+    expect(outcome()).toMatchObject(paused('not healthy within'));
   });
 });

@@ -7,10 +7,8 @@ import type { Machine } from '#test/simulate/world/machine.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { serviceDirectory } from '#features/network/service-network/core/directory.ts';
-import { reportBackup } from '#features/applications/rolling-updates/core/commands.ts';
 import { historyOf } from '#features/applications/rolling-updates/core/history.ts';
-import { dataSetOf, newestBackup } from '#model/backups.ts';
-import { taskId, wallMs } from '#model/ids.ts';
+import { taskId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { readUpdatePolicy } from '#model/update-policy.ts';
@@ -103,31 +101,16 @@ describe.each([false, true])('exclusive: %s', (exclusive) => {
 });
 
 test.each([3000, 7400, 7700, 9000])(
-  'the old version restarts on its own data, also if the master fails after %i ms',
+  'a failed version stays on its data, also if the master fails after %i ms',
   (afterMs) => {
-    const { world, update, wait, peer, entry, versions, seen, statuses } = cluster(`data-${afterMs}`, true, '1s');
-    const set = () => peer().state().dataSets.get(dataSetOf('web', 0));
-    let before: string | undefined;
-    const bases = new Set<string | undefined>();
-    world.observers.add({
-      onReplicaRuns: (_m, { slot, spec, base }) => {
-        if (slot === 0 && spec.args[0] === 'old') bases.add(base?.root);
-        if (spec.args[0] !== 'bad' || before !== undefined) return;
-        // The simulator has no pre-start hooks, so this stands in for the machine's report.
-        const root = newestBackup(set())?.root ?? null;
-        before = root ?? 'no backup';
-        const body = { taskId: WEB, revision: 2, slot, root, isExact: true } as const;
-        const { name } = reportBackup.create({ by: entry().id, at: wallMs(0) }, body);
-        world.propose(entry(), { type: 'feature', name, body });
-      },
-    });
+    const { world, update, wait, peer, seen, statuses } = cluster(`data-${afterMs}`, true, '1s');
     update('bad');
     wait(afterMs);
     world.machines.find((m) => m.id === peer().leader())?.powerOff();
     wait(40_000);
-    expect(versions()).toEqual(['old', 'old', 'old']);
-    expect(statuses()).toEqual(['completed', 'failed', 'rolled-back']);
-    expect([...bases][0]).toBe(before);
+    expect(statuses()).toEqual(['completed', 'paused']);
+    const ofFirstSlot = seen.starts.filter((start) => start.startsWith('0 '));
+    expect(ofFirstSlot.slice(ofFirstSlot.indexOf('0 bad'))).not.toContain('0 old');
     expect(seen.fewestGood).toBeGreaterThan(0);
   },
 );

@@ -10,7 +10,8 @@ import { revisionOf, rollingUpdatesCore } from '#features/applications/rolling-u
 import { targetOf } from '#features/applications/stack-updates/core/commands.ts';
 import { editedTasks } from '#features/applications/stack-updates/core/edits.ts';
 import { needsPolicy } from '#features/applications/stack-updates/core/lent-policies.ts';
-import { servicesOf, stackVersion, writesData } from '#features/applications/stack-updates/core/plan.ts';
+import { writesData } from '#features/applications/rolling-updates/core.ts';
+import { servicesOf, stackVersion } from '#features/applications/stack-updates/core/plan.ts';
 import { stackUpdatesCore } from '#features/applications/stack-updates/core.ts';
 import { activeUpdates, earlierSpecs, editedSpecs, endedUpdates } from '#features/applications/stack-updates/model.ts';
 import { FEATURE_CORES } from '#features/cores.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { isOffline } from '#core/state/closed-stacks.ts';
+import { expectOpenToClients, isOffline } from '#core/state/closed-stacks.ts';
 import { listOperations } from '#core/state/operations.ts';
 import { viewUpdate } from '#features/applications/images/core/updates.ts';
 import { otherVersionWarnings } from '#features/applications/rolling-updates/core/restored-version.ts';
@@ -94,6 +94,57 @@ describe('data goes back only if nobody outside can have written', () => {
     s.wait(1);
     expect(describeUpdate('shop', s.latest()).includes('closed to clients')).toBe(outcome === 'reverting');
     expect(failApp(s)).toBe(outcome);
+  });
+
+  const HOST = { networks: [{ name: 'host', aliases: [] }] };
+  const JOINED = { networks: [{ name: 'none', aliases: [] }] };
+  const joining = (task: string) => ({ ...JOINED, runsWith: task, namespaces: { network: task } });
+  test.each<[string, Record<string, object>, (object | undefined)?, object?]>([
+    [
+      "a host port, beside a service that waits on its machine's network",
+      { db: { ...DB, ...HOST_PORT }, cron: { ...APP, ports: [], ...HOST } },
+    ],
+    [
+      'a host port on a machine without the service network',
+      { db: { ...DB, ...HOST_PORT } },
+      undefined,
+      { address: undefined },
+    ],
+    ["another stack's task in its network namespace", {}, joining('db')],
+    ["the network namespace of another stack's task", { db: { ...DB, ...joining('other') } }, {}],
+    [
+      "another stack's task in its group",
+      { db: { ...DB, onPartition: 'stop' } },
+      { group: 'db', onPartition: 'stop', volumes: DB.volumes },
+    ],
+  ])('a stack is not closed if it has %s', (_, services, other, fact) => {
+    const s = current({ db: DB, app: APP, ...services });
+    if (other) s.must(submit('other', { runtime: 'docker', ...other }));
+    s.update();
+    s.report('db', fact);
+    s.wait(1);
+    expect([failApp(s), s.latest().reason]).toEqual(['paused', expect.stringContaining('clients may have written')]);
+  });
+
+  test('commands in its containers are refused until clients are admitted', () => {
+    const s = current();
+    const exec = () => expectOpenToClients(s.state, s.task('db').spec);
+    s.update();
+    expect(exec).toThrow('stack shop is closed to clients');
+    open(s, 'db', 'app');
+    expect(exec).not.toThrow();
+  });
+
+  test.each([
+    ['postgres:17', 'paused'],
+    ['photos:1', 'reverting'],
+  ])("a stack without data on its machine's network, beside %s", (image, outcome) => {
+    const s = shop({ app: HOST }, 15);
+    s.must(submit('store', { runtime: 'docker', image, ...DB, ...BACKEND }));
+    s.send('begin', { request: TIMING });
+    s.step(s.applyStep({ app: 2 }, true));
+    s.step({ action: 'fail', reason: 'app: crashed', task: 'app' });
+    expect(s.latest().state).toBe(outcome);
   });
 
   test('a service that no new version needs has no way out, and starts again if it gave up', () => {

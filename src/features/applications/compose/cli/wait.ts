@@ -14,6 +14,8 @@ const POLL_MS = 100;
 const STUCK_MS = 60_000;
 /** How long `--wait` waits for images to reach the machines that would take over. */
 const IMAGE_COPY_MS = 60_000;
+/** How long updates get to notice that a service has failed. Their old replicas may have to stop first. */
+const DEPENDENTS_MS = 15_000;
 const STUCK_STATES = ['pending', 'backoff', 'failed', 'lost'];
 
 export const stateWithHealth = ({ state, health }: ServiceView['slots'][number]): string =>
@@ -45,6 +47,12 @@ function hasFailedUpdate({ name, update }: ServiceView, steps: DeployView['steps
   const isNew = steps.some(({ task, revision }) => task === name && revision < update.revision);
   return update.status === 'paused' || (isNew && ['rolling-back', 'rolled-back', 'failed'].includes(update.status));
 }
+
+/** An earlier update of the service has failed, and this deployment may have repaired the cause in another service. */
+const mayRecover = ({ name, update, slots }: ServiceView, steps: DeployView['steps']): boolean =>
+  update?.status === 'paused' &&
+  update.updated === slots.length &&
+  steps.some(({ task, action }) => task === name && action === 'unchanged');
 
 const isReturning = ({ update, progress, unhealthyDependency }: ServiceView): boolean =>
   update?.status === 'rolling-back' && progress === 'waiting' && unhealthyDependency === undefined;
@@ -91,6 +99,8 @@ export async function waitForStack(
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
   let healthySince: number | undefined;
+  let failedSince: number | undefined;
+  let recoveringSince: number | undefined;
   const hostPorts = new HostPortWatch(client, steps);
   const redraw = !sharesTerminal && canRedraw() ? statusLines() : undefined;
   const isMuted = ({ slots }: ServiceView) =>
@@ -108,7 +118,8 @@ export async function waitForStack(
     for (const task of redraw ? [] : tasks)
       if (poll.isNew(describe(task), task.name) && !isMuted(task))
         note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
-    const failed = tasks.filter((task) => hasFailedUpdate(task, steps));
+    const recovering = tasks.filter((task) => mayRecover(task, steps) && task.progress !== 'ready');
+    const failed = tasks.filter((task) => hasFailedUpdate(task, steps) && !mayRecover(task, steps));
     if (failed.some(isReturning) && !poll.isOverdue) continue;
     if (failed.length > 0) throw updatesFailed(failed);
     checkHealth(tasks, healthy);
@@ -117,7 +128,13 @@ export async function waitForStack(
       ({ progress }) => !['ready', 'unhealthy'].includes(progress) && (healthy || progress !== 'started'),
     );
     const hasExited = ({ progress }: ServiceView): boolean => progress === 'failed' || progress === 'stopped';
-    const first = open.find((task) => !mayExit || !hasExited(task));
+    const first = open.find((task) => !recovering.includes(task) && (!mayExit || !hasExited(task)));
+    if (first === undefined && recovering.length > 0) {
+      recoveringSince ??= now;
+      const hasChanged = steps.some(({ action }) => action !== 'unchanged');
+      if (hasChanged && now - recoveringSince < STUCK_MS && !poll.isOverdue) continue;
+      throw updatesFailed(recovering);
+    }
     if (first === undefined) {
       const copying = tasks.flatMap(({ name, service, imageMissingOn }) =>
         healthy && imageMissingOn ? `the image of ${service || name} is not on ${imageMissingOn.join(', ')} yet` : [],
@@ -137,6 +154,10 @@ export async function waitForStack(
         slots.map(replicaCauseOf).some((cause) => cause?.kind === 'dependency' && cause.task === name),
       );
     const ended = open.find((task) => hasExited(task) && (!mayExit || isNeeded(task)));
+    // The updates that waited for a failed job fail next, and their messages have the way back.
+    const awaitsUpdates = ended?.progress === 'failed' && open.some(({ update }) => update?.status === 'updating');
+    if (awaitsUpdates) failedSince ??= now;
+    if (awaitsUpdates && now - (failedSince ?? now) < DEPENDENTS_MS && !poll.isOverdue) continue;
     if (ended !== undefined) throw notUp('runtime_failed', ended);
     for (const task of tasks.filter(({ slots }) => slots.some(({ state }) => STUCK_STATES.includes(state)))) {
       if (hasExited(task)) continue;

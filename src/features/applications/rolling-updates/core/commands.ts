@@ -6,6 +6,7 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { Change, Claim, ClusterState } from '#core/state/types.ts';
 import { backupOf, dataSetOf } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { type ImagePin, replacesImage } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -13,10 +14,20 @@ import { ChunkIdSchema, Closed, Null, SlotNumber, Str, TaskIdSchema, Whole } fro
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { replicationIssues } from '#model/task-replication.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { heldSlots, histories, MAX_MESSAGE, type Revision, type Rollout, rollouts, Slots } from '../model.ts';
-import { type KeptData, planRecovery, putsDataAtRisk, releasedSlots } from './data-risk.ts';
+import {
+  heldSlots,
+  histories,
+  MAX_MESSAGE,
+  NO_DATA_ROLLBACK_VERSION,
+  type Revision,
+  type Rollout,
+  rollouts,
+  Slots,
+} from '../model.ts';
+import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
+import { type KeptData, restoreData } from './earlier-recovery.ts';
 import { dataSetAt, historyOf, keepBackup, revisionOf, specOf } from './history.ts';
-import { restoreData } from './restore-data.ts';
+import { planRecovery } from './recovery.ts';
 import { finish, release, withoutFetch, withStatus } from './transitions.ts';
 import type { TaskId } from '#model/ids.ts';
 
@@ -56,7 +67,7 @@ const Step = Type.Union([
   Closed({ action: Type.Literal('replace'), slots: Slots }),
   Closed({ action: Type.Literal('complete') }),
   Closed({ action: Type.Literal('fail'), reason: Str(MAX_MESSAGE), unstarted: Type.Optional(Slots) }),
-  // What a later master could no longer see. Since version 9, as is `unstarted`.
+  // What a later master could no longer see. Since version 9. Only earlier releases list slots in `started` and `unstarted`.
   Closed({ action: Type.Literal('observe'), started: Slots, hasServed: Type.Boolean() }),
 ]);
 export type Step = Static<typeof Step>;
@@ -77,7 +88,9 @@ export const advanceRollout = defineCommand({
         rollouts.put(change, task.id, { ...rollout, started, ...(step.hasServed && { hasServed: true }) });
       } else {
         const status = task.update?.status === 'rolling-back' ? 'rolled-back' : 'completed';
-        const done = finish(change, task, status, task.update?.message ?? '');
+        const hasRecovered =
+          task.update?.status === 'paused' && clusterSupports(change.state, NO_DATA_ROLLBACK_VERSION);
+        const done = finish(change, task, status, hasRecovered ? '' : (task.update?.message ?? ''));
         record(change, done, `rollout.${status}`, `revision ${revision} is rolled out`);
       }
     }),
@@ -111,7 +124,7 @@ function fail(change: Change, task: TaskRecord, rollout: Rollout, step: Extract<
     return;
   }
   if (recovery !== undefined && task.spec.update?.failureAction !== 'pause') {
-    // With data at risk, the failed version gets no time for another start.
+    // Both lists are empty since version 15.
     const slots = putsDataAtRisk(change.state, task, rollout) ? releasedSlots(task) : [];
     putTask(change, task, withStatus(task, 'failed', step.reason));
     if (revert(change, task, rollout.fallback).ok && revisionOf(current(change, task)) !== revisionOf(task)) {
@@ -202,7 +215,7 @@ export const reportImage = defineCommand({
     }),
 });
 
-/** Names the backup that the old replica took as it stopped. Only a slot's first report counts. `isExact`: since version 9. */
+/** Names the backup that the old replica took as it stopped. Only a slot's first report counts. Only earlier releases set `isExact`. */
 export const reportBackup = defineCommand({
   name: 'rollout.saved',
   since: 8,

@@ -1,6 +1,9 @@
 import { replicaOf } from '#core/master/slots.ts';
 import type { ControllerContext, LeaderController } from '#core/peer/controllers.ts';
 import { isQueued } from '#core/starts/start-times.ts';
+import { taskNamed } from '#core/state/task-named.ts';
+import type { ClusterState } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import { awaitsFirstPass, isLeftUnhealthy, outlastsFirstCheck, UNCHECKED_SERVES_AFTER_MS } from '#model/first-check.ts';
@@ -9,16 +12,19 @@ import type { TaskRecord } from '#model/records.ts';
 import { replicaCauseOf } from '#model/released/causes.ts';
 import { runsCurrentSpec } from '#model/task-update.ts';
 import { DEFAULT_UPDATE_POLICY, type UpdatePolicy } from '#model/update-policy.ts';
-import { heldSlots, MAX_MESSAGE, type Rollout, rollouts } from '../model.ts';
+import { heldSlots, MAX_MESSAGE, NO_DATA_ROLLBACK_VERSION, type Rollout, rollouts } from '../model.ts';
 import { advanceRollout, type Step } from './commands.ts';
 import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
 import { historyOf, revisionOf } from './history.ts';
+import { mayChangeData } from './recovery.ts';
 
 // Decides each rollout's next step. Progress is in the records; a new master loses only the timers, and so waits longer.
 
 const TICK_MS = 200;
 /** A new replica may fail for this long: its database may be restarting, or another machine may be able to run it. */
 const FAILURE_GRACE_MS = 5_000;
+/** A version that has failed must run for this long before its rollout counts as completed. */
+const RECOVERED_MS = 60_000;
 
 interface View {
   readonly ctx: ControllerContext;
@@ -53,8 +59,6 @@ const ofNewVersion = ({ task }: TaskView, fact: ReplicaFact | undefined): Replic
 export const isServing = (fact: ReplicaFact | undefined): boolean =>
   fact?.state === 'running' && (fact.health === 'none' || fact.health === 'healthy');
 
-const hasRun = (fact: ReplicaFact): boolean => fact.startedAt !== null || fact.restarts > 0;
-
 /** Assigned to a live machine, or ended. */
 const isObservable = (view: View, slot: number): boolean =>
   liveMachine(view, slot) !== undefined || 'exitCode' in (view.task.slots[slot]?.state ?? {});
@@ -68,6 +72,12 @@ function judgeReplica(view: View, slot: number): UpdateCheck {
   if (state === undefined || state.kind === 'finished') return 'passed';
   if (state.kind === 'failed') return failure(state.error || `exited with code ${state.exitCode}`);
   const fact = ofNewVersion(view, factOf(view, slot));
+  const cause = fact && replicaCauseOf(fact);
+  if (cause?.kind === 'dependency' && jobsOf(view).some(({ spec }) => spec.name === cause.task)) {
+    if (cause.isBlocked) return { failure: `its dependency ${cause.task} did not complete` };
+    // A migration has no deadline.
+    view.resetTimer(`waiting ${slot}`);
+  }
   // The time in its machine's start queue says nothing about the new version.
   if (fact !== undefined && isQueued(fact)) view.resetTimer(`waiting ${slot}`);
   if (fact !== undefined && awaitsFirstPass(task.spec, fact)) {
@@ -83,7 +93,7 @@ function judgeReplica(view: View, slot: number): UpdateCheck {
   const isUnhealthy =
     fact?.health === 'unhealthy' && (!outlastsFirstCheck(task.spec) || (fact.hasServed && !isLeftUnhealthy(fact)));
   const isFailing = fact?.state === 'backoff' || fact?.state === 'failed' || isUnhealthy;
-  const hasFailedChecks = isUnhealthy || (fact !== undefined && replicaCauseOf(fact)?.kind === 'unhealthy');
+  const hasFailedChecks = isUnhealthy || cause?.kind === 'unhealthy';
   if (isFailing && (hasFailedChecks || elapsed(`failing ${slot}`) >= FAILURE_GRACE_MS))
     return failure(fact?.error || (isUnhealthy ? 'unhealthy' : `exited with code ${fact?.exitCode}`));
   const { stopGraceMs, healthCheck } = task.spec;
@@ -128,45 +138,63 @@ function judgeDependencies({ ctx, task, rollout, policy, elapsed, resetTimer }: 
   });
 }
 
-/** Records that the new version has run or served, once for each. A replica's facts do not outlive a failover. */
+/** Records that the new version has served, which ends the rollout's critical phase. A replica's facts do not outlive a failover. */
 function observe(view: View): Step | undefined {
-  const { task, rollout, elapsed } = view;
+  const { ctx, task, rollout, elapsed } = view;
+  if (rollout.hasServed || task.update?.status !== 'updating' || !putsDataAtRisk(ctx.state, task, rollout))
+    return undefined;
   const facts = releasedSlots(task).flatMap((slot) => ofNewVersion(view, lastFactOf(view, slot)) ?? []);
-  const started = facts.filter((fact) => hasRun(fact) && !rollout.started?.includes(fact.slot)).map(({ slot }) => slot);
   const serves = (fact: ReplicaFact): boolean =>
     isServing(fact) &&
     (fact.health === 'healthy' ||
       elapsed(`running ${fact.slot} ${fact.generation.g} ${fact.restarts}`) >= UNCHECKED_SERVES_AFTER_MS);
-  const hasServed =
-    !rollout.hasServed && (rollout.passed.length > 0 || facts.some((fact) => fact.hasServed || serves(fact)));
-  return started.length > 0 || hasServed ? { action: 'observe', started, hasServed } : undefined;
+  const hasServed = rollout.passed.length > 0 || facts.some((fact) => fact.hasServed || serves(fact));
+  return hasServed ? { action: 'observe', started: [], hasServed } : undefined;
 }
 
-/** The failure with what the machines say of the data. Undefined while the report of a replica that has ended is outdated. */
-function failWithEvidence(view: View, reason: string): Step | undefined {
-  const unstarted: number[] = [];
-  for (const slot of releasedSlots(view.task)) {
-    const fact = lastFactOf(view, slot);
-    if (fact === undefined) continue;
-    if (view.task.slots[slot]?.state.kind === 'failed') {
-      if (fact.state !== 'failed' && view.elapsed('last report') < FAILURE_GRACE_MS) return undefined;
-    } else if (!runsCurrentSpec(view.task, fact) || (!hasRun(fact) && fact.state !== 'starting')) unstarted.push(slot);
-  }
-  return { action: 'fail', reason, unstarted };
+/** The tasks that have to complete before this one starts. */
+const jobsOf = ({ ctx, task }: TaskView): TaskRecord[] =>
+  (task.spec.dependsOn ?? []).flatMap((one) => (one.condition === 'completed' && taskNamed(ctx.state, one.task)) || []);
+
+/**
+ * A job that was deployed with the new version may be a migration, so all old replicas stop for it, as under Docker. A task with its own
+ * update policy has asked for the versions to overlap.
+ */
+function stopForMigration(view: View): Step | undefined {
+  const { ctx, task, rollout } = view;
+  const slots = heldSlots(task);
+  if (task.spec.update !== undefined || task.update?.status !== 'updating' || slots.length === 0) return undefined;
+  const changedAt = (one: TaskRecord): number | undefined => historyOf(ctx.state, one).at(-1)?.at;
+  const hasMigration = jobsOf(view).some((job) => changedAt(job) === changedAt(task));
+  if (!hasMigration || !clusterSupports(ctx.state, NO_DATA_ROLLBACK_VERSION)) return undefined;
+  return judgeImage(view) === 'passed' && mayChangeData(ctx.state, task, rollout)
+    ? { action: 'replace', slots }
+    : undefined;
+}
+
+/** Nothing is left to decide about a paused rollout whose replicas all run the new version and have come to work. */
+const canRecover = (state: ClusterState, task: TaskRecord): boolean =>
+  heldSlots(task).length === 0 && clusterSupports(state, NO_DATA_ROLLBACK_VERSION);
+
+function judgePaused(view: View): Step | undefined {
+  const { task, policy, elapsed } = view;
+  const steadyMs = task.slots.map(({ slot }) => {
+    const fact = ofNewVersion(view, factOf(view, slot));
+    return fact && isServing(fact) ? elapsed(`recovered ${slot} ${fact.generation.g} ${fact.restarts}`) : 0;
+  });
+  return Math.min(...steadyMs) >= Math.max(policy.monitorMs, RECOVERED_MS) ? { action: 'complete' } : undefined;
 }
 
 function nextStep(view: View): Step | undefined {
-  const { ctx, task, rollout, policy } = view;
-  const isAtRisk = task.update?.status === 'updating' && putsDataAtRisk(ctx.state, task, rollout);
-  const news = isAtRisk ? observe(view) : undefined;
-  if (news !== undefined) return news;
+  const { task, rollout, policy } = view;
+  if (task.update?.status === 'paused') return judgePaused(view);
+  const first = observe(view) ?? stopForMigration(view);
+  if (first !== undefined) return first;
   const watched = [...rollout.batch, ...rollout.passed.filter((slot) => isObservable(view, slot))];
   const checks = [judgeImage(view), ...judgeDependencies(view), ...watched.map((slot) => judgeReplica(view, slot))];
   const failed = checks.find((check) => typeof check === 'object');
-  if (failed && policy.failureAction !== 'continue') {
-    const reason = failed.failure.slice(0, MAX_MESSAGE);
-    return isAtRisk ? failWithEvidence(view, reason) : { action: 'fail', reason };
-  }
+  if (failed && policy.failureAction !== 'continue')
+    return { action: 'fail', reason: failed.failure.slice(0, MAX_MESSAGE) };
   const draining = heldSlots(task).filter((slot) => task.rollout?.draining.includes(slot));
   if (checks.includes('waiting')) return undefined;
   if (draining.length === 0) return nextBatch(view);
@@ -207,7 +235,7 @@ export const rolloutController: LeaderController = {
       const commands: Command[] = [];
       for (const [id, rollout] of rollouts.all(ctx.state)) {
         const task = ctx.state.tasks.get(taskId(id));
-        if (task === undefined || task.update?.status === 'paused') continue;
+        if (task === undefined || (task.update?.status === 'paused' && !canRecover(ctx.state, task))) continue;
         const revision = revisionOf(task);
         const batch = `${id} ${revision} ${task.specVersion} ${rollout.batch}`;
         const since = before.get(batch) ?? new Map<string, number>();

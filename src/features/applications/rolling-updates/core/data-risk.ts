@@ -1,8 +1,8 @@
-import { groupOwner, membersOf } from '#core/state/groups.ts';
+import { groupOwner } from '#core/state/groups.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { sameValue } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { backupOf, type ChunkId, type DataSetId } from '#model/backups.ts';
+import type { DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { SAFE_ROLLBACK_VERSION } from '#model/first-check.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
@@ -13,11 +13,11 @@ import { LIMITS } from '#model/limits.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { withoutRememberedShares, writtenShares } from '#model/shares.ts';
 import { isAddedOwner } from '#model/task-mounts.ts';
-import { isExclusive, isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
+import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { heldSlots, histories, type Rollout } from '../model.ts';
-import { dataSetAt, historyOf, revisionOf, specOf } from './history.ts';
+import { historyOf, revisionOf, specOf } from './history.ts';
 
-// Decides what the data allows after a failed update. The old version must never start by itself on data that the new one changed.
+// Which data a task writes, and which changes of the task may convert it.
 
 /** Settings that cannot make a program store its data differently. Any other may: a variable can select a version. */
 const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
@@ -29,7 +29,6 @@ const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
 ]);
 /** One for the newest backup, and one for what the failed replica wrote after it. */
 const BRANCHES_NEEDED = 2;
-const NAMES_SHOWN = 3;
 
 const programOf = (spec: TaskSpec): object =>
   Object.fromEntries(
@@ -53,6 +52,8 @@ export function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
   ];
 }
 
+export const writesData = (task: TaskRecord): boolean => writtenPaths(task, task.spec).length > 0;
+
 /** The paths that the task writes and that no backup holds. */
 export function uncoveredPaths(state: ClusterState, task: TaskRecord): string[] {
   const written = writtenPaths(task, task.spec);
@@ -64,12 +65,15 @@ export function uncoveredPaths(state: ClusterState, task: TaskRecord): string[] 
 export const lacksRoomForBranches = (state: ClusterState, set: DataSetId): boolean =>
   (state.dataSets.get(set)?.branches.length ?? 0) + BRANCHES_NEEDED > LIMITS.branchesPerSet;
 
-/** Whether the new version, once it runs, may leave data that the revision to return to cannot use. */
+/** Whether the task may store its data differently than `old` did. */
+export const changesProgram = (old: TaskSpec, { spec }: TaskRecord): boolean =>
+  replacesImage(old, spec) || !sameValue(programOf(old), programOf(spec));
+
+/** Whether the new version, once it runs, may leave data of its own that the revision to return to cannot use. */
 export function putsDataAtRisk(state: ClusterState, task: TaskRecord, { fallback }: Rollout): boolean {
   const old = specOf(state, task, fallback);
   if (old === undefined || !clusterSupports(state, SAFE_ROLLBACK_VERSION)) return false;
-  if (writtenPaths(task, old).length === 0) return false;
-  return replacesImage(old, task.spec) || !sameValue(programOf(old), programOf(task.spec));
+  return writtenPaths(task, old).length > 0 && changesProgram(old, task);
 }
 
 /** A migration is often run by hand with the new image, so the backup from before the update may be converted already. */
@@ -90,112 +94,4 @@ export function noteOtherVersion(change: Change, task: TaskRecord, own: TaskSpec
 export function releasedSlots(task: TaskRecord): number[] {
   const held = heldSlots(task);
   return task.slots.map(({ slot }) => slot).filter((slot) => !held.includes(slot));
-}
-
-/** Slots whose data the new version may have changed. `unstarted`: their machines say that it has not run. */
-export function exposedSlots(
-  state: ClusterState,
-  task: TaskRecord,
-  rollout: Rollout,
-  unstarted: readonly number[] = [],
-): number[] {
-  if (!putsDataAtRisk(state, task, rollout)) return [];
-  const awaitsReport = (slot: number): boolean =>
-    isExclusive(task.spec) &&
-    dataSetAt(task.spec, slot) !== undefined &&
-    rollout.unsaved.some((one) => one.slot === slot);
-  return releasedSlots(task).filter(
-    (slot) => rollout.started?.includes(slot) || !(unstarted.includes(slot) || awaitsReport(slot)),
-  );
-}
-
-export interface KeptData {
-  readonly slot: number;
-  readonly set: DataSetId;
-  readonly root: ChunkId;
-}
-
-export type Recovery =
-  /** `restore` is empty if the data is as the old version left it. */
-  | { readonly action: 'rollback'; readonly restore: readonly KeptData[] }
-  /** `advice` says why, and gives the commands to go forward and back. */
-  | { readonly action: 'pause'; readonly advice: string };
-
-export function planRecovery(
-  state: ClusterState,
-  task: TaskRecord,
-  rollout: Rollout,
-  unstarted: readonly number[] | undefined,
-): Recovery {
-  const slots = exposedSlots(state, task, rollout, unstarted);
-  if (slots.length === 0 && !rollout.isSuccessor) return { action: 'rollback', restore: [] };
-  const { backups = [], otherVersionAt } =
-    historyOf(state, task).find(({ revision }) => revision === rollout.fallback) ?? {};
-  if (otherVersionAt !== undefined)
-    return { action: 'pause', advice: adviseAfterOneOff(task, rollout, otherVersionAt) };
-  const restore = slots.flatMap((slot): KeptData[] => {
-    const kept = backups.find(({ set }) => set === dataSetAt(task.spec, slot));
-    return kept && backupOf(state.dataSets.get(kept.set), kept.root) ? [{ slot, set: kept.set, root: kept.root }] : [];
-  });
-  const hasBackups = backups.length > 0 && restore.length === slots.length;
-  const obstacle = obstacleToRestore(state, task, rollout, hasBackups ? restore : undefined);
-  if (obstacle === undefined) return { action: 'rollback', restore };
-  return { action: 'pause', advice: advise(task, rollout, obstacle, hasBackups) };
-}
-
-const listed = (names: readonly string[]): string =>
-  `${names.slice(0, NAMES_SHOWN).join(', ').slice(0, 200)}${names.length > NAMES_SHOWN ? ' and others' : ''}`;
-
-function obstacleToRestore(
-  state: ClusterState,
-  task: TaskRecord,
-  rollout: Rollout,
-  restore: readonly KeptData[] | undefined,
-): string | undefined {
-  const { spec } = task;
-  const unprotected = uncoveredPaths(state, task);
-  if (unprotected.length > 0) return `no backup holds ${listed(unprotected)}`;
-  if (restore === undefined) return 'there is no backup from before the update';
-  if (rollout.isSuccessor) return 'it followed an update that had not completed';
-  if (rollout.hasServed) return 'it has been in service, so clients may have written since';
-  const writers = otherWriters(state, task);
-  if (writers.length > 0) return `its group's data is also written by ${listed(writers)}`;
-  if (!isExclusive(spec)) return 'with onPartition: keep, it may have been in service out of sight of the master';
-  if (restore.some(({ slot }) => !rollout.exact?.includes(slot)))
-    return 'the backup from before the update may lack the last writes of the old version';
-  const full = restore.find(({ set }) => lacksRoomForBranches(state, set));
-  if (full !== undefined) return `${full.set} has no room for another branch`;
-  return spec.update?.failureAction === 'pause' ? 'its failureAction is pause' : undefined;
-}
-
-/** A group has one backup, so a restore would also take back what these have written. */
-function otherWriters(state: ClusterState, task: TaskRecord): string[] {
-  const owner = task.spec.group === undefined ? task : groupOwner(state, task.spec);
-  const group = owner === undefined ? [] : [owner, ...membersOf(state, owner.spec.name)];
-  const others = group.filter((one) => one.id !== task.id && writtenPaths(one, one.spec).length > 0);
-  const siblings = task.spec.group !== undefined && task.slots.length > 1 ? ['its other replicas'] : [];
-  return [...others.map(({ spec }) => spec.name), ...siblings];
-}
-
-function advise({ spec: { name, group } }: TaskRecord, { fallback }: Rollout, obstacle: string, hasBackups: boolean) {
-  const rollback = `task-org rollback ${name} --to ${fallback}`;
-  const data = group === undefined ? 'the data' : "the whole group's data";
-  return [
-    `It was not rolled back: the data may have been converted, and ${obstacle}.`,
-    `To go forward, deploy a corrected version, or try this one again: task-org restart ${name}.`,
-    ...(hasBackups
-      ? [`To go back with ${data} from before, keeping newer data as a branch: ${rollback} --with-data.`]
-      : []),
-    `To go back on the data as it is, if revision ${fallback} can read it: ${rollback}`,
-  ].join(' ');
-}
-
-function adviseAfterOneOff(task: TaskRecord, rollout: Rollout, at: number): string {
-  const { name, group = name } = task.spec;
-  const time = `${new Date(at).toISOString().slice(0, 19)}Z`;
-  const restore = `task-org restore ${group} --at ${time}`;
-  return (
-    `${advise(task, rollout, `compose run used another image on it at ${time}`, false)}. ` +
-    `To go back with the data from before that: task-org stop ${name}; ${restore}; task-org rollback ${name} --to ${rollout.fallback}; task-org start ${name}`
-  );
 }

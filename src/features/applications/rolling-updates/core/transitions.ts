@@ -6,8 +6,8 @@ import type { HeldVersion, TaskRecord, UpdateStatus } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { nextSpecVersion, taskAt } from '#model/task-update.ts';
 import { heldSlots, histories, type Rollout, rollouts, sameReplicas } from '../model.ts';
-import { exposedSlots } from './data-risk.ts';
 import { addRevision, dataSetAt, deleteHistory, disownBackup, keepBackup, revisionOf } from './history.ts';
+import { mayHaveChangedData } from './recovery.ts';
 
 // How a rollout begins, advances and ends in the records. Each function returns the task's new record for its caller to store.
 
@@ -49,8 +49,7 @@ function begin(change: Change, before: TaskRecord, after: TaskRecord): TaskRecor
   const update = { revision: revisionOf(before) + 1, status: 'updating', message: '' } as const;
   const unfinished = rollouts.get(change.state, id);
   const fallback = unfinished?.fallback ?? revisionOf(before);
-  const isSuccessor =
-    unfinished && (unfinished.isSuccessor || exposedSlots(change.state, before, unfinished).length > 0);
+  const isSuccessor = unfinished && mayHaveChangedData(change.state, before, unfinished);
   const summary = after.decisions.at(-1)?.reason ?? '';
   addRevision(change, before, { ...update, at: change.at, specVersion, change: summary, backups: [] }, fallback);
   const needsImage =

@@ -1,3 +1,4 @@
+import { isTunnel } from '#core/state/exposure.ts';
 import { digestOf } from '#core/state/stable.ts';
 import { missingDevices } from '#model/devices.ts';
 import { bindGrants, isSystemPath, isTimeZoneBind, requiredGrants } from '#model/host-access.ts';
@@ -10,7 +11,6 @@ import { isAddedOwner } from '#model/task-mounts.ts';
 import { bindsSocket } from '#model/task-socket-view.ts';
 import { MAX_ALIASES, type NetworkAttachment, type TaskSpec } from '#model/task-spec.ts';
 import { draftTask } from '#features/applications/compose/core.ts';
-import { isTunnel } from '#features/applications/stack-updates/core.ts';
 
 // Turns the specs of a stack into those of a copy that can touch nothing. README.md has the argument.
 

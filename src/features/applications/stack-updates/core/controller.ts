@@ -1,5 +1,6 @@
 import type { ControllerContext, ControllerStep, LeaderController } from '#core/peer/controllers.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
+import { exposureOf } from '#core/state/exposure.ts';
 import { replacementOf } from '#core/state/replacements.ts';
 import type { MoveCause } from '#model/cause.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -15,7 +16,6 @@ import { type Applied, activeUpdates, changedTasks, type Update, updateSchedules
 import { advanceUpdate, fireSchedule, type Step, targetOf } from './commands.ts';
 import { problemOf, reportOf } from './health.ts';
 import { serviceName, servicesOf, stackVersion, tasksNamed, withOwners } from './plan.ts';
-import { exposureOf } from './reach.ts';
 import { whyNoRollback } from './transitions.ts';
 
 // Judges the services of each update. Progress is in the records; a new master loses only the timers, and so waits longer.
@@ -126,7 +126,8 @@ function whyServed({ ctx, stack, applied }: View): string | undefined {
     const isIncluded = applied.tasks.includes(name);
     if (!isIncluded && (isActive(task) || task.acceptedIndex > applied.index))
       return `${name} was started meanwhile, and may have written`;
-    const exposure = isIncluded && !applied.delayed.includes(name) && exposureOf(ctx.state, task);
+    const replicas = task.slots.flatMap((slot) => reportOf(ctx, task, slot) ?? []);
+    const exposure = isIncluded && !applied.delayed.includes(name) && exposureOf(ctx.state, task, replicas);
     if (exposure) return cut(`clients may have written to ${serviceName(task)} through ${exposure}`);
   }
   return undefined;

@@ -12,7 +12,7 @@ import { isTag } from '#model/image-reference.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly, keepsLayer, type TaskSpec } from '#model/task-spec.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
-import { writtenPaths, uncoveredPaths, lacksRoomForBranches } from '#features/applications/rolling-updates/core.ts';
+import { uncoveredPaths, lacksRoomForBranches } from '#features/applications/rolling-updates/core.ts';
 import { type Applied, activeUpdates, endedUpdates, stackUpdates, type Update } from '../model.ts';
 import { withoutLentPolicy } from './lent-policies.ts';
 
@@ -77,8 +77,6 @@ export const dataSetsIn = (tasks: readonly TaskRecord[]): DataSetId[] =>
 /** Adds the owners of the tasks' groups, because a member's data is in its owner's backups. */
 export const withOwners = (state: ClusterState, tasks: readonly TaskRecord[]): TaskRecord[] =>
   tasksIn(state, { kind: 'update', tasks: tasks.map(({ id }) => id) });
-
-export const writesData = (task: TaskRecord): boolean => writtenPaths(task, task.spec).length > 0;
 
 /** Names a path that one of the tasks writes and that no backup holds, if there is such a path. */
 export function whyDataIsUncovered(state: ClusterState, tasks: readonly TaskRecord[]): string | undefined {

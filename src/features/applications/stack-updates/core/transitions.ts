@@ -15,6 +15,7 @@ import { disownBackup, revertImage, unpinBackup } from '#features/applications/r
 import {
   type Applied,
   activeUpdates,
+  changedTasks,
   isUnderWay,
   Reason,
   stackUpdates,
@@ -25,6 +26,7 @@ import {
 import { namesWith, planUndo, releaseEdit } from './edits.ts';
 import { returnPolicies } from './lent-policies.ts';
 import { failedAmong, servicesOf, stackVersion, tasksNamed, whyDataIsUncovered, whyNotRestorable } from './plan.ts';
+import { whichDataIsReached } from './reach.ts';
 import { describeElsewhere, describeUpdate } from './text.ts';
 
 // How an update advances in the records. README.md has the safety argument.
@@ -115,9 +117,13 @@ const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: number):
   pins.map((pin) => ({ ...pin, held: { builtAt: Math.max(builtAt, pin.held?.builtAt ?? 0), pulledAt } }));
 
 /** Says why a failure of the new versions would pause the update. */
-export function whyNoRollback(state: ClusterState, { edit }: Update, applied: Applied): string | undefined {
-  if (applied.isRolling) return undefined;
-  const added = namesWith(edit, 'create');
+export function whyNoRollback(state: ClusterState, update: Update, applied: Applied): string | undefined {
+  const added = namesWith(update.edit, 'create');
+  if (applied.isRolling) {
+    const replaced = changedTasks(update).flatMap(({ task }) => (added.includes(task) ? [] : task));
+    const data = whichDataIsReached(state, tasksNamed(state, replaced));
+    return data && `it may have changed ${data}`;
+  }
   // An added service has no earlier data to lose, except in the paths and shares that it is given.
   const started = tasksNamed(state, applied.tasks).filter(
     ({ spec }) => !applied.delayed.includes(spec.name) && (!added.includes(spec.name) || (spec.binds ?? spec.shares)),

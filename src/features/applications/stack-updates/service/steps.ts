@@ -1,4 +1,5 @@
 import { ownerOf } from '#core/state/apply-data.ts';
+import { isTunnel } from '#core/state/exposure.ts';
 import { replacementOf, replacements } from '#core/state/replacements.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { backupOf, dataSetOf } from '#model/backups.ts';
@@ -18,6 +19,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
 import { firstSeenAt, imageSightings } from '#features/applications/images/core.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
+import { writesData } from '#features/applications/rolling-updates/core.ts';
 import { advanceUpdate, type Step, targetOf } from '../core/commands.ts';
 import { editedTasks, namesWith } from '../core/edits.ts';
 import { isHealthy, isStarting } from '../core/health.ts';
@@ -36,9 +38,8 @@ import {
   withOwners,
   whyExcluded,
   whyNoRoom,
-  writesData,
 } from '../core/plan.ts';
-import { dataElsewhere, isTunnel } from '../core/reach.ts';
+import { dataElsewhere } from '../core/reach.ts';
 import { describeExpectation } from '../core/text.ts';
 import { isTrialDue, type Versions } from '../core/trials.ts';
 import { activeUpdates, type Edit, endedUpdates, fitted, isAt, RETRIES_VERSION, type Update } from '../model.ts';

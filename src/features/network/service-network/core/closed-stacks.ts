@@ -4,9 +4,9 @@ import type { Service } from './directory.ts';
 import type { Topology } from './links.ts';
 import type { Chain } from './ruleset.ts';
 
-// Refuses new connections to a stack that an update has closed, unless they come from that stack, and those of its offline tasks to other
-// stacks. The sender's machine knows a client before it starts, and the receiver's has applied the entry that closed the stack, so both
-// have these rules.
+// Refuses new connections to a stack that an update or an adoption has closed, unless they come from that stack, and those of its offline
+// tasks to other stacks. The sender's machine knows a client before it starts, and the receiver's has applied the entry that closed the
+// stack, so both have these rules.
 
 type Addresses = readonly (readonly [Service, readonly string[]])[];
 

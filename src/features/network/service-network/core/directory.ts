@@ -1,6 +1,6 @@
 import type { MemberView } from '#core/membership/types.ts';
 import { withoutUnadoptedPorts } from '#core/state/adoptions.ts';
-import { isClosedToClients, isOffline } from '#core/state/closed-stacks.ts';
+import { isOffline, refusesClients } from '#core/state/closed-stacks.ts';
 import { mayBeRollingBack } from '#core/state/restart-leases.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { NodeFacts, ReplicaFact } from '#model/facts.ts';
@@ -100,7 +100,7 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     const attached = usable.filter(({ address }) => address);
     const preferred = new Set(viaServiceNetwork(attached, input));
     const targets = inRotation(usable.filter((one) => !one.address || preferred.has(one)));
-    const isClosed = isClosedToClients(state, spec);
+    const isClosed = refusesClients(state, spec);
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
