@@ -7,8 +7,10 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK } from '#core/state/results.ts';
 import type { ClusterState, Operation } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { StackName, stackTasks } from '#features/applications/compose/model.ts';
+import { EARLY_CLIENTS_VERSION, whyClientsMayHaveWritten } from './core/early-clients.ts';
 import { ejectStack, undoEjection } from './core/ejection.ts';
 
 export const Outcome = Type.Enum(['cancelled', 'failed', 'adopted'], {
@@ -51,14 +53,21 @@ const underWay = (state: ClusterState) =>
     ([, { phase, attempt }]) => phase === 'starting' || (phase === 'copying' && attempt),
   );
 
+const outcomeOfCancel = (state: ClusterState, stack: string): 'adopted' | 'failed' =>
+  clusterSupports(state, EARLY_CLIENTS_VERSION) && whyClientsMayHaveWritten(state, stack) ? 'adopted' : 'failed';
+
 const operations = (state: ClusterState): Operation[] =>
   underWay(state).map(([stack, { phase, attempt, node }]) => ({
     ...{ id: `adopt:${stack}`, kind: 'adopt', what: `adoption of stack ${stack}`, stack, driver: node },
     ...{ hasBegun: true, isCritical: true, isClosed: true },
     phase: phase === 'copying' ? 'copying its data' : 'starting its services',
-    ifCancelled: 'the project stays with Docker, or goes back to it',
+    ifCancelled: 'the project stays with Docker, or goes back to it unless clients may have written in the cluster',
     cancel: (change) =>
-      endAdoption.apply(change, { stack, attempt, outcome: phase === 'copying' ? 'cancelled' : 'failed' }),
+      endAdoption.apply(change, {
+        stack,
+        attempt,
+        outcome: phase === 'copying' ? 'cancelled' : outcomeOfCancel(change.state, stack),
+      }),
   }));
 
 /** Ends the adoptions of lost machines. A stack that has started cannot return to Docker, so it counts as adopted. */

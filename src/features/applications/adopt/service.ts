@@ -21,6 +21,7 @@ import type { ImageService } from '#features/applications/images/service.ts';
 import type { ProjectVolumeService } from '#features/data/project-volumes/service.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
+import { whyClientsMayHaveWritten } from './core/early-clients.ts';
 import { ejectRoutes } from './eject/routes.ts';
 import { adoptedDir, movesDir } from './moves/directory.ts';
 import type { MoveWatcher } from './moves/watcher.ts';
@@ -181,16 +182,28 @@ function adoptionRoutes(
       return await sendFrames(reply, () => stream.source, gone);
     },
   );
+  const Ended = Type.Object({
+    adoption: Type.Optional(Adoption),
+    staysBecause: Type.Optional(Type.String({ description: 'why a stack that has failed counts as adopted' })),
+  });
+  const startedAt = api.clock.wall();
   app.post(
     '/stacks/:name/adoption/end',
-    route('admin', 'End an attempt to adopt a stack', Type.Object({ adoption: Type.Optional(Adoption) }), {
+    route('admin', 'End an attempt to adopt a stack', Ended, {
       params,
       body: fields({ attempt: Attempt, outcome: Outcome }),
     }),
     async ({ params: { name: stack }, body }) => {
-      await commitAndApply(api, `adoption of ${stack}`, endAdoption.create(metaOf(api), { stack, ...body }));
-      const adoption = adoptions.get(api.driver.peer.state(), stack);
-      return adoption === undefined ? {} : { adoption };
+      const { peer } = api.driver;
+      // After a restart of this peer, a replica that waits may have run before.
+      const hasSeenAll = (adoptions.get(peer.state(), stack)?.at ?? 0) > startedAt;
+      const replicas = hasSeenAll ? peer.replicas() : peer.replicas().filter(({ state }) => state === 'running');
+      const staysBecause =
+        body.outcome === 'failed' ? whyClientsMayHaveWritten(peer.state(), stack, replicas) : undefined;
+      const outcome = staysBecause === undefined ? body.outcome : 'adopted';
+      await commitAndApply(api, `adoption of ${stack}`, endAdoption.create(metaOf(api), { ...body, stack, outcome }));
+      const adoption = adoptions.get(peer.state(), stack);
+      return { ...(adoption && { adoption }), ...(staysBecause && { staysBecause }) };
     },
   );
 }

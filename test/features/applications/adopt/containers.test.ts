@@ -2,7 +2,7 @@ import type Docker from 'dockerode';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { composeFileOf } from '#features/applications/adopt/docker/compose-file.ts';
-import { driftOf } from '#features/applications/adopt/docker/drift.ts';
+import { driftOf, expectNoDrift } from '#features/applications/adopt/docker/drift.ts';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';
 import { load, web } from '#test/features/applications/compose/project.ts';
 
@@ -106,5 +106,8 @@ describe('drift', () => {
     ],
   ])('%# %s', (line, container, expected) => {
     expect(driftOf(specOf(web(line)), container, image)).toEqual(expected);
+    const check = () => expectNoDrift([specOf(web(line))], [{ service: 'web', container, image }]);
+    if (expected.length === 0) expect(check).not.toThrow();
+    else expect(check).toThrow(`web: ${expected[0]}`);
   });
 });

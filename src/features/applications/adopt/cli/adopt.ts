@@ -5,6 +5,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printError, printWarnings } from '#terminal/output.ts';
 import { ADDRESS_OFFER, readClusterAddress, setClusterAddress } from '#features/network/https-domains/client.ts';
 import { isOurs } from '../docker/containers.ts';
+import { expectNoDrift } from '../docker/drift.ts';
 import { isRunning, listContainers, nameOf, projectOf, usesNetworkOf } from '../docker/inventory.ts';
 import { findProject, projectsIn } from '../plan/find-project.ts';
 import { capacityWarnings } from '../plan/needs.ts';
@@ -123,7 +124,10 @@ async function planAll(
     try {
       const found = await findProject(all, name, flags);
       say(`measuring the data of ${found.name}`);
-      plans.push(await planAdoption(client, peer, found, all, flags));
+      const plan = await planAdoption(client, peer, found, all, flags);
+      const specs = plan.prepared.draft.tasks.map(({ spec }) => spec);
+      if (plan.generated === undefined) expectNoDrift(specs, plan.containers);
+      plans.push(plan);
     } catch (error) {
       if (!flags.all) throw error;
       say(`${name} is left out${hasCode(error, 'already_exists') ? ': the cluster has it already' : ':'}`);

@@ -238,18 +238,20 @@ async function reportOutcome(client: ApiClient, plan: Plan, result: AdoptionResu
   if (result.side === 'docker') {
     const state =
       result.errors.length === 0 ? 'is under Docker again, as before' : 'is under Docker again, but not all of it runs';
-    const kept = `${logs} shows why. What the services wrote in the cluster is kept there, and did not go back to Docker`;
     throw underDocker(
       plan,
       reason ?? new TaskOrgError('aborted', 'the adoption was cancelled'),
       state,
-      result.hasStarted ? kept : undefined,
+      result.hasStarted ? `${logs} shows why` : undefined,
     );
   }
-  if (result.failure !== undefined)
-    throw new TaskOrgError('runtime_failed', `${plan.name} is in the cluster, but has not come up: ${result.failure}`, {
-      hint: `${logs} shows why; task-org eject moves it back`,
+  if (result.failure !== undefined) {
+    const why = result.staysBecause === undefined ? '' : `. It stays there, since ${result.staysBecause}`;
+    const message = `${plan.name} is in the cluster, but has not come up: ${result.failure}${why}`;
+    throw new TaskOrgError('runtime_failed', message, {
+      hint: `${logs} shows why; correct its files and run task-org up, or move it back with its data: task-org eject`,
     });
+  }
   const { tasks } = await client.get<StackDetail>(`/v1/stacks/${plan.name}`);
   await checkIngressPorts(client, tasks).catch((error: unknown) => printWarnings([toTaskOrgError(error).message]));
 }

@@ -1,8 +1,23 @@
 import type Docker from 'dockerode';
 import { sameValue } from '#core/state/stable.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { portBindings, variablesOf, wordsOf } from './inspection.ts';
+import type { ServiceContainer } from './inventory.ts';
+
+/** Throws if a service would start otherwise than its container did, for example on another database or without its key. */
+export function expectNoDrift(specs: readonly TaskSpec[], containers: readonly ServiceContainer[]): void {
+  const lines = containers.flatMap(({ service, container, image }) => {
+    const spec = specs.find((one) => one.service === service);
+    return spec === undefined ? [] : driftOf(spec, container, image).map((text) => `${service}: ${text}`);
+  });
+  if (lines.length === 0) return;
+  const message = ["nothing was changed: the project's files differ from its containers", ...new Set(lines)].join('\n');
+  throw new TaskOrgError('refused', message, {
+    hint: 'correct the files, or put the missing variables in .env; if the files are right, first apply them with docker compose up -d',
+  });
+}
 
 /**
  * How a service, as its Compose files describe it now, differs from its container. `image` is the one that the container runs.

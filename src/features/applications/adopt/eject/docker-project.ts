@@ -1,11 +1,12 @@
 import type Docker from 'dockerode';
 import { listenError } from '#adapters/host/listen-error.ts';
 import { runProgram, tryProgram } from '#adapters/process/run-program.ts';
+import { isTunnelImage } from '#core/state/exposure.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { hasErrno, TaskOrgError } from '#model/errors.ts';
 import { isLanDriver } from '#features/network/service-network/model.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
-import { isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
+import { isRunning, isServiceOf, listContainers, nameOf, projectOf, usesNetworkOf } from '../docker/inventory.ts';
 import { closePorts, publishedPorts } from './closed-ports.ts';
 import type { EjectMove } from './schemas.ts';
 
@@ -63,18 +64,31 @@ export const hasStarted = ({ State }: Container): boolean => Date.parse(State.St
 export const lanNetworks = async (): Promise<string[]> =>
   (await engine().listNetworks()).flatMap(({ Name, Driver }) => (isLanDriver(Driver) ? Name : []));
 
+export interface Surroundings {
+  readonly arePortsClosed: boolean;
+  readonly lan: readonly string[];
+  /** All containers of this machine. */
+  readonly all: readonly Docker.ContainerInfo[];
+}
+
 /** Whether a client outside the project may have reached the container. */
-export const wasExposed = (
-  stack: string,
-  container: Container,
-  arePortsClosed: boolean,
-  lan: readonly string[],
-): boolean =>
-  hasStarted(container) &&
-  ((publishedPorts(container).length > 0 && !arePortsClosed) ||
-    Object.keys(container.NetworkSettings.Networks).some(
-      (name) => lan.includes(name) || (name !== 'none' && !name.startsWith(`${stack}_`)),
-    ));
+export function wasExposed(stack: string, container: Container, { arePortsClosed, lan, all }: Surroundings): boolean {
+  if (!hasStarted(container)) return false;
+  const outsiders = all.filter((one) => !isOurs(one) && projectOf(one) !== stack);
+  const isShared = (network: string): boolean =>
+    lan.includes(network) ||
+    !network.startsWith(`${stack}_`) ||
+    outsiders.some((one) => isRunning(one) && network in (one.NetworkSettings?.Networks ?? {}));
+  const sharesNamespace = (other: Docker.ContainerInfo): boolean =>
+    usesNetworkOf(other, container.Id) ||
+    [other.Id, nameOf(other)].some((name) => container.HostConfig.NetworkMode === `container:${name}`);
+  return (
+    isTunnelImage(container.Config.Image) ||
+    (publishedPorts(container).length > 0 && !arePortsClosed) ||
+    Object.keys(container.NetworkSettings.Networks).some((name) => name !== 'none' && isShared(name)) ||
+    outsiders.some(sharesNamespace)
+  );
+}
 
 const isFree = async (port: number, host: string | undefined): Promise<boolean> =>
   !hasErrno(await listenError(host || '0.0.0.0', port), 'EADDRINUSE');

@@ -1,6 +1,7 @@
 import { rm, rmdir } from 'node:fs/promises';
 import { hasErrno } from '#model/errors.ts';
 import { engine } from '../docker/containers.ts';
+import { listContainers } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { arePortsClosed, openPorts } from './closed-ports.ts';
 import { hasStarted, inspectContainers, lanNetworks, startProject, wasExposed } from './docker-project.ts';
@@ -38,9 +39,8 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
   if (isEjected && move.start) say(`starting ${stack} under Docker`);
   const failure = isEjected && move.start ? await startProject(stack, move, signal) : undefined;
   const containers = await inspectContainers(stack, move);
-  const isClosed = await arePortsClosed(stack);
-  const lan = await lanNetworks();
-  const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one, isClosed, lan) : hasStarted(one)));
+  const around = { arePortsClosed: await arePortsClosed(stack), lan: await lanNetworks(), all: await listContainers() };
+  const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one, around) : hasStarted(one)));
   if ((isEjected && failure === undefined) || (mayHaveWrites && move.step === 'filling')) {
     await openPorts(stack);
     await end('started');

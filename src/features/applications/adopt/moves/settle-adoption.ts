@@ -14,12 +14,19 @@ const POLL_MS = 100;
 /** Longer than the longest stop grace. */
 const STOP_MS = 660_000;
 
+interface Ended {
+  readonly adoption?: Adoption;
+  readonly staysBecause?: string;
+}
+
 export interface AdoptionResult {
   readonly side: 'cluster' | 'docker';
   /** Whether the cluster has run the services. */
   readonly hasStarted: boolean;
   /** Why the services did not come up. */
   readonly failure?: string | undefined;
+  /** Why the stack stays in the cluster after that failure. */
+  readonly staysBecause?: string | undefined;
   /** Containers that Docker could not start again. */
   readonly errors: readonly string[];
 }
@@ -32,9 +39,12 @@ export async function settleAdoption(
 ): Promise<AdoptionResult> {
   const { client, journal, say } = ctx;
   const { attempt } = move;
+  let staysBecause: string | undefined;
   const end = async (outcome: string): Promise<Adoption['phase'] | undefined> => {
     const route = `/v1/stacks/${journal.stack}/adoption/end`;
-    const { adoption } = await client.json<{ adoption?: Adoption }>('POST', route, { attempt, outcome }, ctx.signal);
+    const ended = await client.json<Ended>('POST', route, { attempt, outcome }, ctx.signal);
+    const { adoption } = ended;
+    staysBecause = ended.staysBecause;
     if (adoption === undefined || (adoption.phase === 'copying' && adoption.attempt === '')) return undefined;
     // If a later move has replaced the record, this adoption may have completed, so Docker's data may be outdated.
     return adoption.attempt === attempt ? adoption.phase : 'adopted';
@@ -58,7 +68,7 @@ export async function settleAdoption(
   const errors = side === 'docker' ? await resumeContainers(move.containers) : [];
   for (const error of errors) say(error);
   await journal.clear();
-  return { side, hasStarted, failure, errors };
+  return { side, hasStarted, failure, staysBecause, errors };
 }
 
 const tasksOf = async ({ client, journal, signal }: SettleContext): Promise<ServiceView[]> =>

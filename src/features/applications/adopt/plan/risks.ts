@@ -6,7 +6,6 @@ import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { mayHangAt } from '#features/applications/host-access/client.ts';
 import { holdsDatabase, holdsSqliteWithoutWal } from '#features/data/live-folders/client.ts';
 import { findOwnFiles } from '../docker/container-files.ts';
-import { driftOf } from '../docker/drift.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 import { absentDisks } from '../eject/disks.ts';
 import { takenFrom } from './copies.ts';
@@ -40,12 +39,11 @@ export async function risksOf(plan: Plan): Promise<string[]> {
   ];
   for (const one of containers) lines.push(...(await describeOwnFiles(plan, one)));
   for (const one of containers) {
-    const { service, container, image, isImageGone } = one;
+    const { service, container, isImageGone } = one;
     const spec = specs.find((other) => other.service === service);
     const setting = spec?.volumes.some(({ readOnly }) => !readOnly) ? flushSetting(container) : undefined;
     const texts = [
       describeCrash(container),
-      ...(spec === undefined || generated ? [] : driftOf(spec, container, image)),
       isImageGone &&
         `Docker no longer has the image that it runs, so it starts with what ${container.Config.Image} is now`,
       setting &&
