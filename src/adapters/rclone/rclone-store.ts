@@ -1,5 +1,6 @@
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
+import type { SftpFlusher } from '../sftp/flusher.ts';
 import { backoffMs } from '#model/backoff.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseJson } from '#model/json.ts';
@@ -50,7 +51,12 @@ export async function openRclone(connection: StoreConnection, options: RcloneOpt
   if (problem !== undefined && (version !== '' || connection.location.kind === 'sftp'))
     throw new TaskOrgError('refused', problem, { hint: INSTALL_HINT });
   const launch = await launchFor(program, connection, { idleMs, bytesPerSecond });
-  return new RcloneStore(connection, launch, { ...options, retryForMs }, 2 * idleMs + drainMs);
+  const { location, credentials } = connection;
+  const flusher =
+    location.kind === 'sftp'
+      ? new (await import('../sftp/flusher.ts')).SftpFlusher(location, credentials, 2 * idleMs)
+      : undefined;
+  return new RcloneStore(connection, launch, { ...options, retryForMs }, 2 * idleMs + drainMs, flusher);
 }
 
 type Retries = Pick<RcloneOptions, 'onRetry'> & { readonly retryForMs: number };
@@ -60,18 +66,20 @@ class RcloneStore implements ObjectStore {
   readonly #connection: StoreConnection;
   readonly #retries: Retries;
   readonly #stallMs: number;
+  readonly #flusher: SftpFlusher | undefined;
   readonly #closed = new AbortController();
   readonly #known = new KnownObjects();
   #rootListed: Promise<unknown> | undefined;
   #launch: Launch;
   #server: RcloneServer | undefined;
 
-  constructor(connection: StoreConnection, launch: Launch, retries: Retries, stallMs: number) {
+  constructor(connection: StoreConnection, launch: Launch, retries: Retries, stallMs: number, flusher?: SftpFlusher) {
     this.label = locationUrl(connection.location);
     this.#connection = connection;
     this.#launch = launch;
     this.#retries = retries;
     this.#stallMs = stallMs;
+    this.#flusher = flusher;
   }
 
   async list(directory: string, signal: AbortSignal): Promise<readonly StoredObject[]> {
@@ -112,6 +120,8 @@ class RcloneStore implements ObjectStore {
         this.#useMultipart();
         await post();
       });
+      // A flush that has failed may succeed later without the data, so a retry writes the object again.
+      await this.#flushOrReadBack(name, parts, signal);
     });
     await this.#retry(action, signal, checkAnchor);
     this.#known.sizes.set(name, headers['content-length']);
@@ -126,6 +136,7 @@ class RcloneStore implements ObjectStore {
 
   async close(): Promise<void> {
     this.#closed.abort();
+    this.#flusher?.close();
     await this.#server?.stop('the store is closed');
   }
 
@@ -134,6 +145,17 @@ class RcloneStore implements ObjectStore {
     if (this.#server === undefined || this.#server.hasEnded)
       this.#server = new RcloneServer(this.#launch, remotePath(this.#connection.location), this.#stallMs);
     return this.#server.request(request, signal);
+  }
+
+  /** rclone leaves what it writes over SFTP in the server's page cache. */
+  async #flushOrReadBack(name: string, parts: readonly Uint8Array[], signal: AbortSignal): Promise<void> {
+    if (this.#flusher === undefined) return;
+    const isFlushed = await this.#flusher.flush(name).catch((error: unknown) => {
+      throw new RcloneFailure(`the flush failed: ${(error as Error).message}`);
+    });
+    if (isFlushed) return;
+    if (!Buffer.concat(parts).equals(await this.#readOnce(name, signal)))
+      throw new RcloneFailure('the server returns other bytes than it was sent');
   }
 
   /** False if the object is missing. */

@@ -75,6 +75,34 @@ describe.skipIf(lacks('linux'))('a failing rclone', () => {
   });
 });
 
+const SFTP_SERVER = '/usr/lib/openssh/sftp-server';
+
+describe.skipIf(lacks('linux', 'program:rclone', 'file:/usr/sbin/sshd', `file:${SFTP_SERVER}`))(
+  'a write over SFTP',
+  () => {
+    /** Returns the server's log of its requests, as it is once the write has returned. */
+    async function requestsOfWrite(flags: string): Promise<string> {
+      const log = join(mkdtempSync(join(dir, 'sftp')), 'log');
+      const server = await startSshd({}, `${SFTP_SERVER} -e -l VERBOSE ${flags} 2>>${log}`);
+      onTestFinished(server.stop);
+      const store = await openRclone(server.connection('target'), { retryForMs: 0 });
+      await store.write('packs/one', [Buffer.from('ab'), Buffer.from('c')], NEVER).finally(() => store.close());
+      return readFileSync(log, 'utf8').replaceAll(server.dataDir, '');
+    }
+
+    it('is flushed, with the directories that lead to it', async () => {
+      const requests = await requestsOfWrite('');
+      for (const path of ['/target/packs/one', '/target/packs', '/target'])
+        expect(requests).toContain(`fsync "${path}"`);
+      expect(requests).not.toContain('bytes read 3');
+    });
+
+    it('is read back if the server does not flush', async () => {
+      expect(await requestsOfWrite('-P fsync')).toMatch(/open "\/target\/packs\/one" flags READ /);
+    });
+  },
+);
+
 describe.skipIf(lacks('linux', 'program:rclone', 'file:/usr/sbin/sshd'))('rclone on SFTP', () => {
   let server: StorageServer;
   beforeAll(async () => {
