@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { TaskOrgError } from './errors.ts';
 
 // Recognises databases by the names of their files. Files of one database that are of different times are usually corrupt.
 
@@ -83,12 +84,29 @@ export function withWholeDatabases(path: string, databases: readonly FoundDataba
   return { path: outer?.path ?? path, exact: databases.flatMap(membersOf) };
 }
 
-/** One warning if a restore takes only a part of any database. `command` restores them whole. */
-export function databaseWarnings(databases: readonly Database[], command: string): string[] {
+function describeMixture(databases: readonly Database[]): string | undefined {
   const [first, ...others] = databases.filter(({ isPartial }) => isPartial);
-  if (first === undefined) return [];
+  if (first === undefined) return undefined;
   const names = first.files.map((path) => path.slice(path.lastIndexOf('/') + 1)).join(', ');
   const what = `the ${first.engine} database ${first.engine === SQLITE ? `that consists of ${names}` : `in the folder ${names}`}`;
   const more = others.length > 0 ? `, and in ${others.length} more` : '';
-  return [`this mixes files of two times in ${what}${more}, which can corrupt it. To restore all of it: ${command}`];
+  return `this mixes files of two times in ${what}${more}, which can corrupt it`;
 }
+
+/** For a plan: one warning if it takes only a part of any database. `remedy` says how to take all of it. */
+export function databaseWarnings(databases: readonly Database[], remedy: string): string[] {
+  const mixture = describeMixture(databases);
+  return mixture === undefined ? [] : [`${mixture}; ${remedy}`];
+}
+
+/** Throws refused if a restore or a copy takes only a part of any database. `remedy` says how to take all of it. */
+export function expectWholeDatabases(databases: readonly Database[], remedy: string): void {
+  const mixture = describeMixture(databases);
+  if (mixture === undefined) return;
+  throw new TaskOrgError('refused', `nothing was changed: ${mixture}`, {
+    hint: `${remedy}; or add --part-of-database to risk it`,
+  });
+}
+
+/** The help of that flag, and of its field in requests. */
+export const PART_OF_DATABASE = 'take only a part of a database, which can corrupt it';

@@ -2,7 +2,6 @@ import { isBelow } from '#model/data-paths.ts';
 import {
   type Database,
   databasesAmong,
-  databaseWarnings,
   evidenceAround,
   evidenceFor,
   type FoundDatabase,
@@ -73,6 +72,5 @@ export async function planWithDatabases(
       }
     if (isTouched) databases.push({ ...database, isPartial: isPartial && !isExact(database.path) });
   }
-  const warnings = databaseWarnings(databases, 'task-org restore TASK:PATH --whole-database');
-  return { ...plan, databases, warnings };
+  return { ...plan, databases };
 }

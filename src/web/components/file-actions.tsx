@@ -119,7 +119,8 @@ function Plan({ all }: { all: Several }) {
     path,
     backup: isWhole ? latest : backup,
   }));
-  const body = JSON.stringify({ ...first, also, wholeDatabases: isWhole, delete: deletes, restart: 'if-needed' });
+  const databases = isWhole === false ? { partOfDatabase: true } : { wholeDatabases: isWhole };
+  const body = JSON.stringify({ ...first, also, ...databases, delete: deletes, restart: 'if-needed' });
   useEffect(() => {
     let isWanted = true;
     restore(set, { ...JSON.parse(body), dryRun: true }).then(

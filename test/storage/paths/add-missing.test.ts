@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { afterAll, expect, it } from 'vitest';
 import type { ChunkId } from '#model/backups.ts';
-import { withWholeDatabases } from '#model/databases.ts';
+import { databaseWarnings, withWholeDatabases } from '#model/databases.ts';
 import { openChunkFiles } from '#storage/chunks/chunk-files.ts';
 import { findMissing, moveIn } from '#storage/paths/add-missing.ts';
 import { planWithDatabases } from '#storage/paths/databases.ts';
@@ -121,9 +121,9 @@ it.each([
 ])('the plan for %s, with delete %s, names %j', async (path, deletes, expected) => {
   const names = 's/app s/photo pg/PG_VERSION pg/base/1 level/CURRENT level/MANIFEST-000002 level/000003.ldb';
   const [source, present] = [await snapshot(treeOf(names)), await snapshot(treeOf(`${names} s/app-wal`, 'new'))];
-  const { databases, warnings } = await planWithDatabases(present, source, `work/${path}`, deletes);
+  const { databases } = await planWithDatabases(present, source, `work/${path}`, deletes);
   expect(databases.map((one) => `${one.path} ${one.isPartial ? 'partial' : 'whole'}`)).toEqual(expected);
-  expect(warnings).toHaveLength(expected.filter((one) => one.endsWith('partial')).length);
+  expect(databaseWarnings(databases, '')).toHaveLength(expected.filter((one) => one.endsWith('partial')).length);
 });
 
 it("deletes a database's log wherever it is in the index, and nothing else", async () => {

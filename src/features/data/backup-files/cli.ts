@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import { type Command, Option } from 'commander';
+import { PART_OF_DATABASE } from '#model/databases.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { completedAt } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -108,6 +109,7 @@ export function fileCommands(volume: Command): void {
     'put one file or folder back; by default the last version of a deleted one',
   )
     .option('--delete', "also delete a folder's entries that the backup lacks")
+    .option('--part-of-database', PART_OF_DATABASE)
     .option('--dry-run', 'only show what would change')
     .option('-y, --yes', 'do not ask')
     .addHelpText(

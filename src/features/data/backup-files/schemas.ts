@@ -1,6 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
-import { Database } from '#model/databases.ts';
+import { Database, PART_OF_DATABASE } from '#model/databases.ts';
 import { Comparison, LISTED_DIFFERING, RestoreCost } from '#model/restore-needs.ts';
 import {
   Difference,
@@ -74,6 +74,7 @@ export const RestoreRequest = Closed({
     }),
   ),
   wholeDatabases: Flag('make every database that the restore touches exactly as in the snapshot'),
+  partOfDatabase: Flag(PART_OF_DATABASE),
 });
 export type RestoreRequest = Static<typeof RestoreRequest>;
 

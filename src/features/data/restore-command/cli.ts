@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { PART_OF_DATABASE } from '#model/databases.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
@@ -49,7 +50,7 @@ function addOptions(command: Command): void {
     .option('--mix-times', "for a stack: each service's own last backup up to --at, instead of a common instant")
     .option('--delete', "also delete a folder's entries that were added since")
     .option('--whole-database', 'if the path touches a database, restore all files of that database')
-    .addOption(option('--part-of-database', 'restore only the path, which can corrupt the database', 'wholeDatabase'))
+    .addOption(option('--part-of-database', PART_OF_DATABASE, 'wholeDatabase'))
     .option('--dry-run', 'only show the plan')
     .addOption(verifyOption())
     .option('-y, --yes', 'do not ask')

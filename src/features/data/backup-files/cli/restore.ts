@@ -1,5 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { completedAt } from '#model/backups.ts';
+import { expectWholeDatabases } from '#model/databases.ts';
 import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
@@ -32,6 +33,11 @@ type Request = Omit<RestoreRequest, 'path'>;
 
 const post = ({ client, base, path }: Place, request: Request): Promise<RestorePlan> =>
   client.json('POST', `${base}/restore-files`, { path, ...request });
+
+const scopeOf = (flags: Flags): Pick<Request, 'delete' | 'partOfDatabase'> => ({
+  ...(flags.delete && { delete: true }),
+  ...(flags.partOfDatabase && { partOfDatabase: true }),
+});
 
 function pathPlace(client: ApiClient, text: string): Place {
   const place = placeOf(client, text);
@@ -114,7 +120,7 @@ export async function restoreWithRestart(client: ApiClient, text: string, flags:
     throw new TaskOrgError('invalid_input', `${place.path} exists, so choose a version with --backup or --at`, {
       hint: `task-org volume files --versions ${text}`,
     });
-  const request = { backup: last?.backup ?? chosen ?? '', ...(flags.delete && { delete: true }) };
+  const request = { backup: last?.backup ?? chosen ?? '', ...scopeOf(flags) };
   const plan = await post(place, { ...request, dryRun: true });
   await show(place, plan, request, last);
   await carryOut(place, text, plan, { ...request, ...readAgain(plan) }, flags, last);
@@ -135,7 +141,7 @@ export async function restorePath(
   let request: Request = {
     backup: last?.backup ?? (await chooseSnapshot(place, flags, completedAt)) ?? '',
     restart: 'if-needed',
-    ...(flags.delete && { delete: true }),
+    ...scopeOf(flags),
   };
   let plan = await post(place, { ...request, dryRun: true });
   if (last && !plan.items.some(({ change, path }) => change === 'added' && path === last.path)) return 'needs-version';
@@ -144,9 +150,7 @@ export async function restorePath(
       await show(place, plan, request, last);
       if (flags.dryRun) return [];
       if (flags.yes || process.stdin.isTTY !== true)
-        throw new TaskOrgError('refused', `nothing was changed: this would restore only a part of a database`, {
-          hint: 'add --whole-database to restore the files that belong together, or --part-of-database to risk it',
-        });
+        expectWholeDatabases(plan.databases ?? [], 'add --whole-database to restore the files that belong together');
       await confirm('Show the plan for the whole database instead?', false);
     }
     // The other files of the database may have changed while this one did not.

@@ -1,5 +1,5 @@
 import { noSuchPath } from '#model/data-paths.ts';
-import { databaseWarnings, withWholeDatabases } from '#model/databases.ts';
+import { databaseWarnings, expectWholeDatabases, withWholeDatabases } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isActive } from '#model/records.ts';
 import { quoteWord } from '#model/shell-words.ts';
@@ -58,9 +58,9 @@ async function planEach(
   return withoutOverlaps(planned);
 }
 
-function wholeDatabaseCommand(volume: string, { given, source: { view } }: Wanted): string {
+function wholeDatabaseRemedy(volume: string, { given, source: { view } }: Wanted): string {
   const id = view.kind === 'offsite' ? view.id : view.id.slice(-12);
-  return `task-org restore ${quoteWord(`${volume}:${given}`)} --backup ${id} --whole-database`;
+  return `to restore all of it, run task-org restore ${quoteWord(`${volume}:${given}`)} --backup ${id} --whole-database`;
 }
 
 /** Puts files and folders of snapshots back, with at most one restart. `signal` cancels it only until the tasks are stopped. */
@@ -113,7 +113,7 @@ export async function restorePaths(
   if (live !== undefined && onlyAdds) return { ...(await live.carryOut()), ...present.fields, nested };
   const databases = plan.databases.slice(0, LISTED_DATABASES);
   const splitting = each.find((one) => one.plan.databases.some(({ isPartial }) => isPartial));
-  const mixed = splitting ? databaseWarnings(plan.databases, wholeDatabaseCommand(volume, splitting)) : [];
+  const mixed = splitting ? databaseWarnings(plan.databases, wholeDatabaseRemedy(volume, splitting)) : [];
   const restarts = usersOf(peer.state(), slot.task)
     .filter(isActive)
     .map(({ spec }) => spec.name);
@@ -124,9 +124,13 @@ export async function restorePaths(
   if (isPresent) return { ...planned, warnings: [] };
   if (request.dryRun) return { ...planned, cost: await costOfPath(ctx, set, plan) };
   const changes: Parameters<typeof graftOntoNewest>[2][number][] = [];
-  for (const { source, path, exact } of each) {
+  for (const one of each) {
+    const { source, path, exact } = one;
+    const ifPartial = request.partOfDatabase ? undefined : wholeDatabaseRemedy(volume, one);
+    // Only this plan sees the database's other files in the snapshot.
+    if (ifPartial !== undefined) expectWholeDatabases(one.plan.databases, ifPartial);
     const query = { path, exact, deletes: request.delete };
-    changes.push({ ...query, root: await snapshots.call('extract', [source], query, signal) });
+    changes.push({ ...query, ifPartial, root: await snapshots.call('extract', [source], query, signal) });
   }
   const target = { set, ...(await graftOntoNewest(ctx, slot, changes, signal)) };
   signal.throwIfAborted();

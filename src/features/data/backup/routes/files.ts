@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
 import { type BackupRecord, type ChunkId, newestBackup } from '#model/backups.ts';
 import { inBackup } from '#model/data-paths.ts';
+import { PART_OF_DATABASE } from '#model/databases.ts';
 import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { wholeBackupWarning } from '#model/offsite-only.ts';
 import { isActive } from '#model/records.ts';
@@ -116,6 +117,8 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
         path: Path,
         archive: Archive,
         contents: flag("the archive's top directory becomes the path, even if that is a directory"),
+        wholeDatabases: flag('a database in the archive replaces the present one, whose other files are deleted'),
+        partOfDatabase: flag(PART_OF_DATABASE),
       }),
       body: bytesOf(TAR_TYPE, 'a tar archive'),
     }),

@@ -1,6 +1,7 @@
 import { chmod, lchown, mkdir, rename, utimes } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { inBackup, isBelow, partOf } from '#model/data-paths.ts';
+import { membersOf } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
 import type { RestoreTarget } from '#model/restore-needs.ts';
@@ -35,6 +36,8 @@ interface PutQuery {
   readonly path?: string;
   readonly archive?: boolean;
   readonly contents?: boolean;
+  readonly wholeDatabases?: boolean;
+  readonly partOfDatabase?: boolean;
 }
 
 // Loaded on demand, because it brings the native bindings into this thread.
@@ -102,7 +105,8 @@ export async function putFiles(
     await untilGone(ctx, task);
     await saveLastWrites(ctx, id);
     await ctx.driver.readCurrent();
-    changes.push(await captureAt(ctx, slot, { ...query, path }, source, signal));
+    const change = await captureAt(ctx, slot, { ...query, path }, source, signal);
+    changes.push(query.partOfDatabase ? change : await keepingDatabasesWhole(ctx, slot, change, query, signal));
     targets.push({ set: id, ...(await graftOntoNewest(ctx, slot, changes, signal)) });
   };
   const stage = async () => {
@@ -114,6 +118,28 @@ export async function putFiles(
     importIntoSlot(ctx, task, slot.slot, { readsData: true, ahead, stage }),
   );
   return { ...done, ...(plan && { plan }) };
+}
+
+/** The databases in an upload replace the present ones exactly. If that deletes files, it needs `wholeDatabases`. */
+async function keepingDatabasesWhole(
+  ctx: WriterContext,
+  slot: SlotData,
+  change: PathChange,
+  { wholeDatabases }: PutQuery,
+  signal: AbortSignal,
+): Promise<PathChange> {
+  const { paths } = ctx.blobs;
+  const { root, path } = change;
+  const upload = paths.of({ root, holders: [] });
+  const { counts, items, databases } = await paths.call('plan', [paths.of(undefined), upload], { path }, signal);
+  // A server's settings lie in its folder, but are no part of its data.
+  const isSettings = items.every((one) => one.kind === 'directory' || one.path.endsWith('.conf'));
+  if (isSettings && items.length === counts.added) return change;
+  // A journal without its main file is no database.
+  const exact = databases.filter((one) => one.files.includes(one.path)).flatMap(membersOf);
+  const whole = await paths.call('plan', [paths.of(newestIn(ctx, slot)), upload], { path, exact }, signal);
+  const ifPartial = 'copy all of its files, with --whole-database, which deletes those that the copy lacks';
+  return { ...change, ifPartial, ...((wholeDatabases || whole.counts.removed === 0) && { exact }) };
 }
 
 async function replaceAll(ctx: WriterContext, slot: SlotData, source: Archive, signal: AbortSignal) {

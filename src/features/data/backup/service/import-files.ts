@@ -2,6 +2,7 @@ import { withStallTimeout } from '#adapters/worker/stall-timeout.ts';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
 import { type BackupRecord, type ChunkId, LAYER_PARTS, newestBackup, type TakenBackup } from '#model/backups.ts';
 import { partOf } from '#model/data-paths.ts';
+import { expectWholeDatabases } from '#model/databases.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { volumesOf } from '#model/image-volumes.ts';
@@ -37,6 +38,8 @@ export interface PathChange {
   readonly deletes?: boolean | undefined;
   /** The files of databases that are restored whole. */
   readonly exact?: readonly string[] | undefined;
+  /** With this, the change is refused if it takes only a part of a database. It says how to take all of it. */
+  readonly ifPartial?: string | undefined;
 }
 
 /** `isAddition`: every present file is unchanged. */
@@ -92,9 +95,10 @@ export async function graftOntoNewest(
   const plan: PathPlan = { counts: { added: 0, changed: 0, removed: 0 }, items: [], writeBytes: 0, warnings: [] };
   const contents: Content[] = [];
   let result: Pick<BackupRecord, 'root' | 'files' | 'sizeBytes' | 'holders'> | undefined = present;
-  for (const { root, ...query } of changes) {
+  for (const { root, ifPartial, ...query } of changes) {
     const both = [paths.of(result), paths.of({ root, holders: [] })];
-    const { counts, items, writeBytes, warnings } = await paths.call('plan', both, query, signal);
+    const { counts, items, writeBytes, warnings, databases } = await paths.call('plan', both, query, signal);
+    if (ifPartial !== undefined) expectWholeDatabases(databases, ifPartial);
     for (const change of ['added', 'changed', 'removed'] as const) plan.counts[change] += counts[change];
     plan.writeBytes += writeBytes;
     plan.items.push(...items);

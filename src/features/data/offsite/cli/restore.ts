@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { PART_OF_DATABASE } from '#model/databases.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples } from '#terminal/command.ts';
@@ -9,7 +10,7 @@ import type { FeatureRestores } from '#features/restore-hooks.ts';
 import type { TaskPath } from '../restore/paths.ts';
 import type { TasksRequest } from '../restore/tasks.ts';
 
-type Flags = SourceFlags & Omit<TasksRequest, 'names'> & { readonly only?: string[] };
+type Flags = SourceFlags & Omit<TasksRequest, 'names'> & { readonly only?: string[]; readonly partOfDatabase?: true };
 
 export function restoreCommand(offsite: Command, loadRestores: () => Promise<FeatureRestores>): void {
   const command = offsite
@@ -20,6 +21,7 @@ export function restoreCommand(offsite: Command, loadRestores: () => Promise<Fea
     .option('--stack <name>', 'every task of this Compose project, all or none')
     .option('--skip-image <image...>', 'do not restore these images of missing tasks; machines pull them')
     .option('--staging-dir <dir>', 'where their images wait until all is checked (default: ~/.cache/task-org)')
+    .option('--part-of-database', PART_OF_DATABASE)
     .addOption(verifyOption())
     .option('-y, --yes', 'do not ask')
     // The hints that it shares with `cluster restore` name this flag.
@@ -34,7 +36,7 @@ export function restoreCommand(offsite: Command, loadRestores: () => Promise<Fea
     ),
   );
   clientAction(command, async (client, target: string, given: string[], flags: Flags) => {
-    const { stack, yes, only = [] } = flags;
+    const { stack, yes, partOfDatabase, only = [] } = flags;
     const names = [...given, ...only];
     const [path] = names.filter((name) => name.includes(':')).map(parseTaskPath);
     if ((stack === undefined) === (names.length === 0) || (path !== undefined && names.length > 1))
@@ -43,7 +45,11 @@ export function restoreCommand(offsite: Command, loadRestores: () => Promise<Fea
       });
     await withSource(client, target, flags, async (source) => {
       if (path !== undefined)
-        return (await import('../restore/files.ts')).restorePath(client, source, path, { yes, mayDelete: true });
+        return (await import('../restore/files.ts')).restorePath(client, source, path, {
+          yes,
+          mayDelete: true,
+          partOfDatabase,
+        });
       const { restoreTasks } = await import('../restore/tasks.ts');
       await restoreTasks(client, source, { ...flags, names }, await loadRestores());
     });

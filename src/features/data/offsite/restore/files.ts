@@ -3,7 +3,8 @@ import { basename, dirname, posix, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { ApiClient } from '#client/api-client.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { locate } from '#model/data-paths.ts';
+import { isBelow, locate } from '#model/data-paths.ts';
+import { databaseWarnings, expectWholeDatabases } from '#model/databases.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { printableOf } from '#model/file-names.ts';
 import { describeCost } from '#model/restore-cost-text.ts';
@@ -11,6 +12,7 @@ import { escapeLine } from '#model/terminal-text.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import { TAR_TYPE } from '#services/api/streaming.ts';
+import { databasesAt } from '#storage/paths/databases.ts';
 import { contents, lookUp } from '#storage/paths/queries.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
@@ -21,7 +23,7 @@ import type { Source } from '#features/data/export/client.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { isolatePath } from './isolated-path.ts';
 import { findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
-import type { ReplacedPath } from './schemas.ts';
+import { type ReplacedPath, WHOLE_FOLDER } from './schemas.ts';
 import { writeFiles } from './write-files.ts';
 
 // One file or directory of a snapshot, into a task or onto this machine's disk.
@@ -53,11 +55,16 @@ export async function copyOut(source: Source, wanted: TaskPath, to: string): Pro
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
 }
 
+interface PathOptions extends RestoreOptions {
+  readonly mayDelete: boolean;
+  readonly partOfDatabase?: true | undefined;
+}
+
 export async function restorePath(
   client: ApiClient,
   source: Source,
   wanted: TaskPath,
-  { yes, dryRun, report = printReplaced, mayDelete }: RestoreOptions & { readonly mayDelete: boolean },
+  { yes, dryRun, report = printReplaced, mayDelete, partOfDatabase }: PathOptions,
 ): Promise<void> {
   const saved = await find(source, wanted);
   const { name, slot, data } = saved;
@@ -75,7 +82,7 @@ export async function restorePath(
   const isolate = (withoutContent: boolean) => isolatePath(source, data, { path: saved.path, to, withoutContent });
   const post = async (isPlan: boolean): Promise<ReplacedPath> => {
     const root = await (await isolate(isPlan)).sendTo(client);
-    return await client.json('POST', '/v1/import/path', { set, path: to, root, dryRun: isPlan });
+    return await client.json('POST', '/v1/import/path', { set, path: to, root, dryRun: isPlan, partOfDatabase });
   };
   // A peer of an earlier release lacks the route, and takes a tar archive.
   const { plan, cost } = (await post(true).catch(ignoreNotFound)) ?? {};
@@ -93,7 +100,14 @@ export async function restorePath(
   printWarnings(
     plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],
   );
-  if (dryRun) return;
+  // The peer gets only the path, so it cannot see the other files of a database in the snapshot.
+  const inSnapshot = (await databasesAt([treeOf(source, data)], saved.path)).map((one) => ({
+    ...one,
+    isPartial: one.files.some((file) => !isBelow(file, saved.path)),
+  }));
+  const databases = plan?.databases?.some(({ isPartial }) => isPartial) ? plan.databases : inSnapshot;
+  if (dryRun) return printWarnings(databaseWarnings(databases, WHOLE_FOLDER));
+  if (!partOfDatabase) expectWholeDatabases(databases, WHOLE_FOLDER);
   if (!mayDelete && plan?.counts.removed !== 0)
     throw new TaskOrgError('refused', `nothing was changed: this would delete what was added to ${wanted.path} since`, {
       hint: 'add --delete, name a single file, or copy the folder to this machine with task-org offsite cp',

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { Database, PART_OF_DATABASE } from '#model/databases.ts';
 import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
 import { Comparison, RestoreCost } from '#model/restore-needs.ts';
 import { PathPlan } from '#model/snapshot-paths.ts';
@@ -17,17 +18,24 @@ export const SwitchRequest = Closed({
 });
 export type SwitchRequest = Static<typeof SwitchRequest>;
 
+export const WHOLE_FOLDER = 'to restore all of it, name the folder that holds it, with --delete';
+
 export const PathRequest = Closed({
   set: DataSetIdSchema,
   path: Type.String({ maxLength: 16_384, description: 'as entries name it: volume/data/file, work/file' }),
   root: BackupSchema.properties.root,
   dryRun: Type.Optional(Type.Boolean({ description: "only list what would change; the files' content is not read" })),
+  partOfDatabase: Type.Optional(Type.Boolean({ description: PART_OF_DATABASE })),
 });
 export type PathRequest = Static<typeof PathRequest>;
 
 export const ReplacedPath = Type.Object({
   ...ReplacedData.properties,
-  plan: Type.Object({ ...PathPlan.properties, differing: Type.Optional(Comparison) }),
+  plan: Type.Object({
+    ...PathPlan.properties,
+    differing: Type.Optional(Comparison),
+    databases: Type.Optional(Type.Array(Database)),
+  }),
   cost: Type.Optional(RestoreCost),
 });
 export type ReplacedPath = Static<typeof ReplacedPath>;

@@ -25,7 +25,7 @@ import {
 } from '#features/data/backup/service.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
-import type { PathRequest, ReplacedPath, SwitchRequest } from './schemas.ts';
+import { type PathRequest, type ReplacedPath, type SwitchRequest, WHOLE_FOLDER } from './schemas.ts';
 
 // The peer's side of a restore from off-site. The snapshots are downloaded while the tasks still run, and no record refers to them yet.
 // The tasks are then stopped, and one `backup.import` makes the snapshots their newest backups. Until that command is committed, a
@@ -69,7 +69,7 @@ export async function switchData(
  */
 export async function replacePath(
   ctx: WriterContext,
-  { set, path, dryRun }: Omit<PathRequest, 'root'>,
+  { set, path, dryRun, partOfDatabase }: Omit<PathRequest, 'root'>,
   load: (path: string) => Promise<{ readonly root: ChunkId }>,
   signal: AbortSignal,
 ): Promise<ReplacedPath> {
@@ -94,7 +94,8 @@ export async function replacePath(
     }
 
     // The snapshot may hold more than the path.
-    const changes = [{ ...query, root: await paths.call('extract', [source], query, signal) }];
+    const ifPartial = partOfDatabase ? undefined : WHOLE_FOLDER;
+    const changes = [{ ...query, ifPartial, root: await paths.call('extract', [source], query, signal) }];
     const combineWithNewest = async () => ({ set, ...(await graftOntoNewest(ctx, slot, changes, signal)) });
     const replaced = await replaceData(ctx, {
       what: `off-site restore into ${set}`,

@@ -30,7 +30,7 @@ async function restoreFromLocation(client: ApiClient, text: string, flags: Flags
       client,
       source,
       { task, path },
-      { ...optionsOf(flags), mayDelete: flags.delete === true },
+      { ...optionsOf(flags), mayDelete: flags.delete === true, partOfDatabase: flags.partOfDatabase },
     );
     if (!flags.dryRun) await untilRunning(client, { kind: 'task', name: task });
   });

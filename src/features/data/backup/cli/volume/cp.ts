@@ -1,9 +1,10 @@
 import { realpath, stat } from 'node:fs/promises';
 import { basename, dirname, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
+import { PART_OF_DATABASE } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { packFiles, readFiles } from '#services/archive/pack.ts';
 import { readTar } from '#services/archive/tar-reader.ts';
@@ -17,6 +18,8 @@ import { download } from './download.ts';
 interface CopyFlags {
   readonly backup?: string;
   readonly archive?: true;
+  readonly wholeDatabase?: true;
+  readonly partOfDatabase?: true;
 }
 
 const TAR_TYPE = 'application/x-tar';
@@ -73,7 +76,9 @@ export function cpCommand(volume: Command): void {
     .command('cp <from> <to>')
     .description("copy files out of a task's newest backup, or into the data of a stopped task")
     .option('--backup <id>', 'out of this backup or branch')
-    .option('-a, --archive', 'keep owners, hard links, attributes and all times; DIR/. copies the contents of DIR');
+    .option('-a, --archive', 'keep owners, hard links, attributes and all times; DIR/. copies the contents of DIR')
+    .option('--whole-database', 'a copied database replaces the present one, whose other files are deleted')
+    .addOption(new Option('--part-of-database', PART_OF_DATABASE).conflicts('wholeDatabase'));
   command.addHelpText(
     'after',
     examples(
@@ -84,7 +89,8 @@ export function cpCommand(volume: Command): void {
       'task-org volume cp notes:work/list.txt .    # from the work directory of a process task',
     ),
   );
-  clientAction(command, async (client, from: string, to: string, { backup, archive }: CopyFlags) => {
+  clientAction(command, async (client, from: string, to: string, flags: CopyFlags) => {
+    const { backup, archive, wholeDatabase, partOfDatabase } = flags;
     const kept = archive && { archive: 'true' };
     const source = inTask(from);
     const target = inTask(to);
@@ -104,10 +110,11 @@ export function cpCommand(volume: Command): void {
       onSkipped: (path: string) => printWarnings([`${path} is a pipe, socket or device, and is not copied`]),
     };
     const files = readFiles(isContents ? await realpath(from) : resolve(from), basename(resolve(from)), exactly);
+    const databases = { wholeDatabases: wholeDatabase && 'true', partOfDatabase: partOfDatabase && 'true' };
     await upload(
       client,
       target.task,
-      { path: target.path, ...kept, ...(isContents && { contents: 'true' }) },
+      { path: target.path, ...kept, ...databases, ...(isContents && { contents: 'true' }) },
       packFiles(files, (path) => path),
     );
   });
