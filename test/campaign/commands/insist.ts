@@ -32,7 +32,7 @@ export async function insist(session: Session, command: Command, isDone?: () => 
   return session.fail('refused', `${command.args.join(' ')} failed ${ATTEMPTS} times`);
 }
 
-/** A command that deletes for good needs a confirmation, which nobody can give without a terminal. */
+/** A command that deletes needs a confirmation, which nobody can give without a terminal. */
 export async function expectRefusal(session: Session, args: readonly string[]): Promise<void> {
   await session.cluster.whole;
   const { code } = await session.execute({ args });

@@ -21,10 +21,7 @@ export function dfCommand(program: Command): void {
   const command = wideOption(program.command('df [machine]'))
     .description("show what uses each machine's disk, and what is about to be freed")
     .option('-v, --verbose', 'also a row for each data set on each machine')
-    .option(
-      '--empty-trash [name]',
-      'delete what down -v and rm -v have left in the trash for good: everything, or one stack, task or id',
-    )
+    .option('--empty-trash [name]', 'delete what is in the trash for good: everything, or one name or id')
     .option('-y, --yes', 'do not ask before the trash is emptied')
     .addOption(formatOption('table, or json (one machine a line)'))
     .addHelpText(
