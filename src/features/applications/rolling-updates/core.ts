@@ -8,7 +8,7 @@ import { rolloutOperations } from './core/operations.ts';
 export { markRevisionFailed, revertImage } from './core/commands.ts';
 export { isServing } from './core/controller.ts';
 export { lacksRoomForBranches, noteOtherVersion, uncoveredPaths, writesData } from './core/data-risk.ts';
-export { databasesOf, declaresExternalData, reachableData } from './core/reachable-data.ts';
+export { databasesOf, reachableData, usesExternalData } from './core/reachable-data.ts';
 export { describeData } from './core/recovery.ts';
 export {
   disownBackup,

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { nextBase } from '#core/state/apply-data.ts';
 import { dataSetOf } from '#model/backups.ts';
 import type { ReplicaFact } from '#model/facts.ts';
-import { taskId } from '#model/ids.ts';
+import { nodeId, taskId } from '#model/ids.ts';
 import { OWNER_COMMAND } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
@@ -14,6 +14,7 @@ const VOLUME = { name: 'data', path: '/data', readOnly: false };
 const NO_BACKUP: Partial<TaskSpec> = { volumes: [VOLUME], onPartition: 'stop' };
 const DATA: Partial<TaskSpec> = { ...NO_BACKUP, backup: POLICY };
 const SERVICE = { stack: 'shop', service: 'app' };
+const UNHEALTHY = 'unhealthy: 3 checks in a row failed';
 const CRASHED = { state: 'backoff', exitCode: 1, restarts: 1 } as const;
 
 /** Version `old` of `app`, whose slots have the backups 10, 20 and so on. */
@@ -208,6 +209,13 @@ describe('a failed version stays, and no data goes back,', () => {
       { args: ['new'] },
       CRASHED,
     ],
+    ['is given the address of a database', { env: { DATABASE_URL: 'sealed' } }, { args: ['new'] }, CRASHED],
+    [
+      'shares a network with containers under Docker',
+      { ...CONTAINER, networks: [{ name: 'old', aliases: [], dockerOn: nodeId('n1') }] },
+      { args: ['new'] },
+      CRASHED,
+    ],
   ])('if it %s', (_, spec, change, fact) => {
     const { upgrade, fail, outcome } = deployed(spec);
     upgrade(change);
@@ -308,6 +316,28 @@ describe('a migration that is deployed with the new version', () => {
   });
 });
 
+describe('a worker that is deployed with a service that it depends on', () => {
+  const worker: Partial<TaskSpec> = { stack: 'shop', dependsOn: [{ task: 'app', condition: 'healthy' }] };
+
+  it.each<[string, Partial<TaskSpec>, Partial<ReplicaFact>, string]>([
+    ['loses its old version if that crashes beside their database', SERVICE, CRASHED, 'new'],
+    ['loses its old version if that is left unhealthy', SERVICE, { health: 'unhealthy', error: UNHEALTHY }, 'new'],
+    ['keeps its old version while that starts', SERVICE, { health: 'starting' }, 'old'],
+    ['keeps its old version if that is a database', { ...SERVICE, ...DATA, image: 'postgres:17' }, CRASHED, 'old'],
+  ])('%s', (_, app, fact, version) => {
+    const { run, upgrade, fail, state } = deployed(app);
+    run(submit('db', { ...DATA, stack: 'shop' }));
+    run(submit('worker', { ...worker, args: ['old'] }));
+    run(assign('worker', 0, 1, 'n1'));
+    run(update('app', { ...app, args: ['new'] }));
+    run(update('worker', { ...worker, args: ['new'] }));
+    upgrade();
+    fail(fact);
+    const task = state.tasks.get(taskId('worker')) ?? expect.unreachable();
+    expect(taskAt(task, 0).spec.args).toEqual([version]);
+  });
+});
+
 describe('a Compose service', () => {
   it('may convert its data for longer than the timeout, and the update of its dependents waits', () => {
     const { upgrade, run, report, wait, outcome, state } = deployed({ ...DATA, ...SERVICE });
@@ -316,7 +346,7 @@ describe('a Compose service', () => {
     const web = () => state.tasks.get(taskId('web'));
     upgrade();
     run(update('web', { dependsOn: [{ task: 'app', condition: 'healthy' }] }));
-    report({ health: 'unhealthy', error: 'unhealthy: 3 checks in a row failed' });
+    report({ health: 'unhealthy', error: UNHEALTHY });
     wait(400);
     report({ state: 'starting', startedAt: null });
     wait(10);

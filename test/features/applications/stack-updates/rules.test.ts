@@ -147,6 +147,19 @@ describe('data goes back only if nobody outside can have written', () => {
     expect(s.latest().state).toBe(outcome);
   });
 
+  const CLIENT = { env: { POSTGRES_HOST: 'sealed' } };
+  test.each<[string, object, string]>([
+    ['a cache', { image: 'redis:7' }, 'paused'],
+    ['another client', CLIENT, 'paused'],
+    ['a database, whatever its variables', { ...CLIENT, image: 'postgres:17' }, 'reverting'],
+    ['an unknown program', {}, 'reverting'],
+  ])("a service that is given a database's address, if the stack's only data is that of %s", (_, store, outcome) => {
+    const s = shop({ db: { ...DB, ...store }, app: { ...APP, ...CLIENT } }, 15);
+    s.update();
+    s.wait(1);
+    expect(failApp(s)).toBe(outcome);
+  });
+
   test('a service that no new version needs has no way out, and starts again if it gave up', () => {
     const s = current({ db: DB, app: APP, relay: {} });
     const offline = () => ['db', 'app', 'relay'].filter((name) => isOffline(s.state, s.task(name).spec));

@@ -16,7 +16,8 @@ import { heldSlots, MAX_MESSAGE, NO_DATA_ROLLBACK_VERSION, type Rollout, rollout
 import { advanceRollout, type Step } from './commands.ts';
 import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
 import { historyOf, revisionOf } from './history.ts';
-import { mayChangeData } from './recovery.ts';
+import { isKnownDatabase, reachableData, usesExternalData } from './reachable-data.ts';
+import { mayChangeData, mayHaveChangedData } from './recovery.ts';
 
 // Decides each rollout's next step. Progress is in the records; a new master loses only the timers, and so waits longer.
 
@@ -156,16 +157,36 @@ function observe(view: View): Step | undefined {
 const jobsOf = ({ ctx, task }: TaskView): TaskRecord[] =>
   (task.spec.dependsOn ?? []).flatMap((one) => (one.condition === 'completed' && taskNamed(ctx.state, one.task)) || []);
 
+/** Whether a dependency's new version does not work, and may have converted a third task's data that this task can reach too. */
+function hasFailedOnSharedData({ ctx, task }: TaskView, dependency: TaskRecord): boolean {
+  const { state } = ctx;
+  const rollout = rollouts.get(state, dependency.id);
+  const theirs = { ctx, task: dependency };
+  const isFailing =
+    dependency.update?.status === 'paused' ||
+    dependency.slots.some(({ slot }) => isLeftUnhealthy(ofNewVersion(theirs, factOf(theirs, slot))));
+  if (rollout === undefined || !isFailing || isKnownDatabase(dependency)) return false;
+  const own = reachableData(state, task);
+  const converted = reachableData(state, dependency);
+  if (own === undefined || converted === undefined || !mayHaveChangedData(state, dependency, rollout)) return false;
+  const isShared = (one: TaskRecord): boolean => one.id !== task.id && one.id !== dependency.id && own.includes(one);
+  return converted.some(isShared) || (usesExternalData(state, task) && usesExternalData(state, dependency));
+}
+
 /**
- * A job that was deployed with the new version may be a migration, so all old replicas stop for it, as under Docker. A task with its own
- * update policy has asked for the versions to overlap.
+ * All old replicas stop, as under Docker, if a dependency that was deployed with the new version may migrate their data: a job, or a
+ * service that has failed. A task with its own update policy has asked for the versions to overlap.
  */
 function stopForMigration(view: View): Step | undefined {
   const { ctx, task, rollout } = view;
   const slots = heldSlots(task);
   if (task.spec.update !== undefined || task.update?.status !== 'updating' || slots.length === 0) return undefined;
   const changedAt = (one: TaskRecord): number | undefined => historyOf(ctx.state, one).at(-1)?.at;
-  const hasMigration = jobsOf(view).some((job) => changedAt(job) === changedAt(task));
+  const hasMigration = (task.spec.dependsOn ?? []).some(({ task: name, condition }) => {
+    const dependency = taskNamed(ctx.state, name);
+    if (dependency === undefined || changedAt(dependency) !== changedAt(task)) return false;
+    return condition === 'completed' || hasFailedOnSharedData(view, dependency);
+  });
   if (!hasMigration || !clusterSupports(ctx.state, NO_DATA_ROLLBACK_VERSION)) return undefined;
   return judgeImage(view) === 'passed' && mayChangeData(ctx.state, task, rollout)
     ? { action: 'replace', slots }

@@ -7,9 +7,9 @@ import { networkMode } from '#model/task-network.ts';
 import { STACK_LIMITS } from '#features/applications/compose/model.ts';
 import {
   databasesOf,
-  declaresExternalData,
   describeData,
   reachableData,
+  usesExternalData,
 } from '#features/applications/rolling-updates/core.ts';
 import { NO_DATA_ROLLBACK_VERSION } from '#features/applications/rolling-updates/model.ts';
 
@@ -47,7 +47,7 @@ export function dataElsewhere(state: ClusterState, tasks: readonly TaskRecord[])
   const bridged = tasks.filter(({ spec }) => networkMode(spec) === 'bridge');
   const found = new Set(bridged.flatMap((task) => databasesOf(state, task)));
   const sorted = [...found].sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1)).slice(0, STACK_LIMITS.services);
-  return sorted.length > 0 || tasks.some(declaresExternalData) ? sorted : undefined;
+  return sorted.length > 0 || tasks.some((task) => usesExternalData(state, task)) ? sorted : undefined;
 }
 
 /** Names the data that an update without a stop may change, such as a database that it reaches through its machine's network. */
