@@ -183,7 +183,7 @@ class Project {
   async remove(): Promise<void> {
     this.#client?.kill('SIGKILL');
     if (!this.#hasExited) this.signal('SIGKILL');
-    await this.sh(`set +e; task-org compose down -v -y -t 0; docker compose down -v -t 0; true`);
+    await this.sh(`set +e; task-org compose -p $(basename $PWD) down -v -y -t 0; docker compose down -v -t 0; true`);
   }
 }
 

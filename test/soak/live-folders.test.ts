@@ -126,7 +126,9 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(said).toContain("were not added to the cluster's: new;");
     await sh('cp outbox.before-live-*/new outbox');
     expect(await sh('ls outbox')).toBe('first\nlast\nnew\nold\nsecond\nthird\n');
-    expect(await sh('task-org down -v --yes; rm -r inbox outbox')).toContain('its files were deleted');
+    expect(await sh(`task-org compose -p ${project} down -v --yes; rm -r inbox outbox`)).toContain(
+      'its files were deleted',
+    );
   });
 
   it('imports an absolute path, and mounts it in its place', async () => {
@@ -138,7 +140,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh(`echo b >${path}/b; task-org up -d; task-org exec absolute-app cat /scans/a /scans/b`)).toMatch(
       /unchanged\n.*a\nb\n$/s,
     );
-    await sh('task-org down -v --yes');
+    await sh(`task-org compose -p ${project} down -v --yes`);
   });
 
   it('is offered by adopt, stays live with a plain up, and is an ordinary folder after eject', async () => {
@@ -160,7 +162,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh('task-org adopt --dry-run --storage app:/consume=replicated')).not.toContain('live, as you chose');
     await sh('task-org adopt --yes; echo e >consume/e');
     expect(await sh('task-org exec adopted-app ls /consume')).toBe('a\nb\nc\nd\ne\n');
-    await sh('task-org down -v --yes');
+    await sh(`task-org compose -p ${project} down -v --yes`);
   });
 
   it('can be mounted for another task while its own is gone, and is released by uninstall', async () => {

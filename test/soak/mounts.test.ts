@@ -76,7 +76,7 @@ describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS
       `echo '${JSON.stringify({ services, volumes: { posts: {}, tools: {} } })}' >compose.yaml; echo 1 | tee site/x site/y`,
     );
     await shell(`docker run --rm -v blog_posts:/p ${BUSYBOX_IMAGE} sh -c 'echo old >/p/post'`);
-    expect(await compose('up', '-d', '--import-volumes')).not.toContain('FAILED');
+    expect(await compose('up', '-d')).not.toContain('FAILED');
     await taskOrg('exec', 'blog-a', 'sh', '-c', 'echo app >/site/y');
     await shell('echo 2 | tee site/x site/y');
     expect.soft(await compose('up', '-d')).toMatch(/site: conflicts in 1 file .*: y\n/);
@@ -84,7 +84,7 @@ describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS
     expect.soft(await compose('up', '-d', '--use-project', `${project}/site`)).toContain('restore-files');
     expect.soft(await taskOrg('exec', 'blog-b', 'cat', '/p/post', '/x')).toBe('old\n2\n');
     expect.soft(await taskOrg('migrate', 'blog-b')).not.toContain('FAILED');
-    await compose('down', '-v', '--yes');
+    await taskOrg('compose', '-p', 'blog', 'down', '-v', '--yes');
     expect.soft(await taskOrg('volume', 'ls')).not.toMatch(/blog|files-/);
   });
 

@@ -79,19 +79,20 @@ interface Props {
   onDeployed?: () => void;
 }
 
-const effectsOf = ({ steps, blocked }: FilesDeployed): string =>
-  JSON.stringify([blocked, steps.map(({ task, action, fields }) => [task, action, fields])]);
+const effectsOf = ({ steps, blocked, leftData }: FilesDeployed): string =>
+  JSON.stringify([blocked, leftData, steps.map(({ task, action, fields }) => [task, action, fields])]);
 
 /** Deploys the request that was planned, and only if its effects are still those shown. */
 function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
   const { request, name, steps, mounts = [] } = plan;
   const after = { variables: {}, ...request };
-  const deploy = async (asUpdate: boolean, isTried: boolean): Promise<void> => {
+  const deploy = async (asUpdate: boolean, isTried: boolean, mayLeaveData: boolean): Promise<void> => {
     if (effectsOf(await send(request, true)) !== effectsOf(plan)) {
       toast.set({ text: 'Nothing was deployed, because the plan has changed. Review it again.', isError: true });
       return planAgain();
     }
-    const { revision, warnings } = await (asUpdate ? sendAsUpdate(request, isTried) : send(request, false));
+    const agreed = { ...request, ...(mayLeaveData && { mayLeaveData }) };
+    const { revision, warnings } = await (asUpdate ? sendAsUpdate(agreed, isTried) : send(agreed, false));
     // Until the live view has the stack, its page would say "not found".
     for (let tries = 0; tries < 40 && !cluster.value?.tasks.some(({ stack }) => stack === name); tries++)
       await sleep(50);
@@ -103,7 +104,9 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
   };
   const submit = (form: FormData): Promise<void> => {
     setDeploying(true);
-    return deploy(form.has('update') || form.has('try'), form.has('try')).finally(() => setDeploying(false));
+    return deploy(form.has('update') || form.has('try'), form.has('try'), form.has('leave')).finally(() =>
+      setDeploying(false),
+    );
   };
   if (
     steps.every(({ action }) => action === 'unchanged') &&
@@ -114,6 +117,12 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
   return (
     <Form label={label} onSubmit={submit}>
       {plan.blocked && <Notice tone="bad">{plan.notAllowed ? 'No machine allows this yet.' : plan.blocked}</Notice>}
+      {plan.leftData && (
+        <>
+          <Notice tone="bad">{plan.leftData.map(({ message }) => message).join('\n')}</Notice>
+          <Check name="leave" label="Deploy without that data" />
+        </>
+      )}
       {plan.warnings.length > 0 && <Notice>{plan.warnings.join('\n')}</Notice>}
       {plan.space && <Notice>{describeSpacePlan(plan.space).join('\n')}</Notice>}
       <Table

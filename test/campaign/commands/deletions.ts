@@ -59,7 +59,11 @@ export class Deletions {
     const stack = `/v1/stacks/${project.name}`;
     switch (kind) {
       case 'down-v':
-        return trash({ args: ['down', '-v'], mounts: all });
+        return trash({
+          args: ['down', '-v'],
+          mounts: all.filter((mount) => mount !== '/files' && mount !== '/host'),
+          isPartial: true,
+        });
       case 'down-v-by-name':
         return trash({ args: ['down', '-v', '-p', project.name], cwd: project.dir, mounts: all });
       case 'down-v-one-volume': {

@@ -182,7 +182,7 @@ export class Session {
     const invocation = {
       args,
       // A process that once waited too long for the engine does not ask it again, which the first `up` has to.
-      isFresh: shape.hasDockerVolume && this.application.containers.size === 0 && !args.includes('--import-volumes'),
+      isFresh: shape.hasDockerVolume && this.application.containers.size === 0,
       cwd,
       env: {
         TASKORG_DATA_DIR: cluster.peers.dataDir(shape.node),

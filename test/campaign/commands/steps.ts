@@ -54,15 +54,9 @@ export class Steps {
   }
 
   async first({ kind, fault }: Step): Promise<void> {
-    const imports = kind === 'import-volumes';
-    const command = imports
-      ? { ...this.up(kind, '--import-volumes'), must: on('/data', replace(DOCKER_ENTRIES)) }
-      : this.up(kind);
-    const output = await this.#insist({ ...command, fault });
-    // On a saturated machine the engine may answer too late, which up then has to say.
-    const isNamed = output.includes(this.#dockerVolume) || output.includes('warning: Docker does not answer');
-    if (!imports && this.#session.shape.hasDockerVolume && !isNamed)
-      this.#session.report('silent', `up started empty, and did not name the Docker volume ${this.#dockerVolume}`);
+    const command = kind === 'import-volumes' ? this.up(kind, '--import-volumes') : this.up(kind);
+    const imported = this.#session.shape.hasDockerVolume && { must: on('/data', replace(DOCKER_ENTRIES)) };
+    await this.#insist({ ...command, ...imported, fault });
   }
 
   /** Every sequence ends with running services, so that its last commands are judged too. */

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { peerProgram } from '#chaos/scenario/peer-command.ts';
@@ -8,6 +8,7 @@ import { waitForStack } from '#features/applications/compose/cli/wait.ts';
 import type { DeployView } from '#features/applications/compose/schemas.ts';
 import { TestCluster } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
+import { StoredStack } from '#test/fixtures/stored-files.ts';
 
 // One peer without Docker: stacks of processes run, and Compose services are accepted but stay pending.
 
@@ -61,7 +62,7 @@ it('deploys pasted text, changes only what differs, and hides its values', async
   expect(await paste({})).toMatchObject({ changed: false });
   expect(actions(await paste({ env: 'KEY=two\nB=hunter2' }))).toEqual(['a update', 'b unchanged']);
   const smaller = 'name: shop\nservices: {c: {image: c, scale: 0}}';
-  expect(await cluster.cli(1, ['apply', '-f', '-'], smaller)).toMatchObject({
+  expect(await cluster.cli(1, ['apply', '-f', '-', '--yes'], smaller)).toMatchObject({
     code: 0,
     stderr: expect.stringContaining('--remove-orphans'),
   });
@@ -73,7 +74,7 @@ it('deploys pasted text, changes only what differs, and hides its values', async
   expect(await client.get('/v1/stacks')).toMatchObject({ items: [{ name: 'shop', revision: 4 }] });
 });
 
-it('asks before it leaves behind or deletes the data of a bind', async () => {
+it('asks before it leaves behind the data of a bind, which only down -v without a file deletes', async () => {
   const file = join(cluster.dir, 'compose.yaml');
   const compose = (...args: string[]) => cluster.cli(1, ['compose', '-p', 'blog', '-f', file, ...args]);
   // Two services share the bind, so a process holds it, which runs without Docker.
@@ -85,7 +86,7 @@ it('asks before it leaves behind or deletes the data of a bind', async () => {
   write('./data/db');
   expect(await compose('up', '-d')).toMatchObject({ code: 0 });
   write('./data');
-  expect(await compose('up', '-d')).toMatchObject(refusal(/blog-data-db-\w+ would no longer be mounted.*--yes/s));
+  expect(await compose('up', '-d')).toMatchObject(refusal(/would start without .* the bind data\/db.*--yes/s));
   await client.json('POST', '/v1/tasks/blog-a.volumes/backup');
   await client.json('DELETE', '/v1/stacks/blog');
   // The file names another folder now, so the stored bind is not its to delete.
@@ -95,10 +96,55 @@ it('asks before it leaves behind or deletes the data of a bind', async () => {
   });
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [expect.any(String)] });
   write('./data/db');
-  expect(await compose('down', '-v')).toMatchObject(refusal(/also deletes .*\/data\/db,.*--yes/s));
+  expect(await compose('down', '-v')).toMatchObject({ code: 0, stderr: expect.stringMatching(/kept blog-data-db/) });
+  const downAll = (...flags: string[]) => cluster.cli(1, ['compose', '-p', 'blog', 'down', '-v', ...flags]);
+  expect(await downAll()).toMatchObject(refusal(/also deletes .*the bind blog-data-db.*--yes/s));
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [expect.any(String)] });
-  expect(await compose('down', '-v', '--yes')).toMatchObject({ code: 0 });
+  expect(await downAll('--yes')).toMatchObject({ code: 0 });
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [] });
+});
+
+/** Two services share the volumes, so a process holds them, which runs without Docker. */
+function sharingProject(name: string, volumes: Readonly<Record<string, object>>, fields: object = {}) {
+  const stack = new StoredStack(cluster, name);
+  const service = { image: 'a', scale: 0, volumes: Object.keys(volumes).map((key, i) => `${key}:/${i}`) };
+  stack.write(name, { 'compose.yaml': JSON.stringify({ services: { a: service, b: service }, volumes, ...fields }) });
+  return {
+    stack,
+    compose: (words: string) => stack.compose(name, words),
+    volumes: async () => (await client.get<{ items: string[] }>(`/v1/mounts/projects/${name}`)).items,
+  };
+}
+
+it('finds a volume by its name, in up as in the page, and keeps an external one from down -v and other stacks', async () => {
+  const first = sharingProject('album', { old: {}, media: { external: true } });
+  expect((await first.compose('up -d')).stderr).toMatch(/external volume media would start empty.*--yes/s);
+  expect(await first.compose('up -d --yes')).toMatchObject({ code: 0 });
+  const renamed = sharingProject('album', { new: { name: 'album_old' }, media: { external: true } });
+  expect(await renamed.compose('up -d')).toMatchObject({ code: 0, stdout: expect.not.stringContaining('updated') });
+  const edit = await renamed.stack.edit('{"name":"album_old"}', '{}', { dryRun: true });
+  expect(edit.leftData?.[0]?.message).toContain('set name: album_old');
+
+  const second = sharingProject('uploader', { shared: { name: 'media', external: true } });
+  expect(await second.compose('up -d --yes')).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('the stack album has the data of the volume media'),
+  });
+  expect(await renamed.compose('down -v')).toMatchObject({ code: 0 });
+  expect(await renamed.volumes()).toEqual(['album_media']);
+});
+
+it('deletes volumes without backups for good, once that is confirmed', async () => {
+  const { compose } = sharingProject('cache', { data: {} }, { 'x-task-org': { backup: 'off' } });
+  expect(await compose('up -d')).toMatchObject({ code: 0 });
+  await cluster.untilRunning(1, 'cache-a.volumes');
+  const file = join(cluster.dataDir(1), 'volumes/cache-a.volumes.0/cache_data/file');
+  writeFileSync(file, 'old');
+  expect(await compose('down')).toMatchObject({ code: 0 });
+  expect(await compose('down -v')).toMatchObject({ code: 1, stderr: expect.stringMatching(/for good.*--yes/s) });
+  expect(existsSync(file)).toBe(true);
+  expect(await compose('down -v --yes')).toMatchObject({ code: 0 });
+  expect(existsSync(file)).toBe(false);
 });
 
 it('warns of an external network until it is created or a task names it', async () => {

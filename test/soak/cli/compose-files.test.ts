@@ -121,7 +121,8 @@ describe('a stack from a folder', () => {
       stdout: expect.stringMatching(/edited shop .*revision 3.*checkout DIR/s),
     });
     expect((await shop.files()).files[0]?.text).toContain('fast');
-    expect(await up()).toMatchObject({ code: 0, stderr: expect.stringContaining('lack that edit') });
+    expect(await up()).toMatchObject({ code: 1, stderr: expect.stringMatching(/lack that edit.*--yes/s) });
+    expect(await shop.compose('old/shop', 'up -d --yes', { FROM_SHELL: 'used' })).toMatchObject(OK);
     expect(await up()).toMatchObject({ code: 0, stderr: expect.not.stringContaining('lack that edit') });
   });
 
@@ -171,7 +172,8 @@ it('gives a pasted ./data the volume that up makes of a missing folder', async (
   blog.write('blog', { 'compose.yaml': text });
   expect(await blog.plan('blog')).toEqual([]);
   const renamed = await blog.edit(text, text.replaceAll('./data', './other'), { dryRun: true });
-  expect(renamed.warnings.join()).toMatch(/the bind data is no longer mounted/);
+  expect(renamed.leftData?.[0]?.message).toMatch(/would start without what the application wrote to the bind data/);
+  await expect(blog.edit(text, text.replaceAll('./data', './other'))).rejects.toMatchObject({ code: 'refused' });
 });
 
 it('deploys a project that is too large to keep, and says so', async () => {

@@ -52,7 +52,7 @@ function project(name: string, services: Record<string, object>): string {
   return dir;
 }
 
-it('names old containers, volumes and networks, replaces the empty volume, and is quiet afterwards', async () => {
+it('names old containers, volumes and networks, imports the volume, and is quiet afterwards', async () => {
   project('notes', { app: { volumes: ['a:/a'] } });
   const dir = engine.volume('notes_a', 'mine');
   linkSync(join(dir, 'file'), join(dir, 'twin'));
@@ -65,15 +65,13 @@ it('names old containers, volumes and networks, replaces the empty volume, and i
   const first = await up('notes', '--format', 'json');
   expect(first.stderr).toContain('docker update --restart=no notes-app-1\n');
   expect(first.stderr).toContain('docker network rm notes_default\n');
-  expect(first.stderr).toMatch(/volume notes_a is not imported: notes-app starts without.*--import-volumes/);
+  expect(first.stderr).toMatch(/importing Docker's volume notes_a/);
   expect(JSON.parse(first.stdout).engine).toMatchObject({
     containers: [{ name: 'notes-app-1', isRunning: false, restart: 'always' }],
     volumes: [{ name: 'notes_a', content: 'files', use: { task: 'notes-app', hasData: false } }],
     networks: ['notes_default'],
   });
   const refused = { code: 1, stderr: expect.stringMatching(/nothing was imported.*notes_a.*add --replace-volumes/s) };
-  expect(await up('notes', '--import-volumes')).toMatchObject(refused);
-  expect(await up('notes', '--replace-volumes')).toMatchObject({ code: 0 });
   expect(await stored('notes-app', 'notes_a')).toBe('mine');
   expect(await tar('notes-app', '-tvv', '--xattrs')).toMatch(/x: 3 user\.tag.*twin link to volume\/notes_a\/file/s);
   const again = await up('notes', '--import-volumes');
@@ -82,6 +80,10 @@ it('names old containers, volumes and networks, replaces the empty volume, and i
   expect(await up('notes', '--import-volumes')).toMatchObject(refused);
   engine.containers = [];
   expect(await up('notes')).toMatchObject({ code: 0, stderr: '' });
+  await compose('notes', 'down');
+  expect(await up('notes')).toMatchObject({ code: 1, stderr: expect.stringContaining('changed since its import') });
+  expect(await up('notes', '--replace-volumes')).toMatchObject({ code: 0 });
+  expect(await stored('notes-app', 'notes_a')).toBe('back under Docker');
 });
 
 it('copies no folder that a container writes to, and tolerates one that only mounts a directory above', async () => {

@@ -96,7 +96,7 @@ function downCommand(compose: Command): void {
     .description('stop and remove all services, or the named ones and their dependents; their data stays')
     .option(
       '-v, --volumes',
-      'also delete the volumes that the files name, with their backups; task-org restore --trash brings them back for 7 days',
+      'also delete the volumes that the files name, with their backups, but no binds or external volumes; task-org restore --trash brings them back for 7 days',
     )
     .addOption(
       new Option(
@@ -106,7 +106,7 @@ function downCommand(compose: Command): void {
     )
     .option(
       '-y, --yes',
-      'do not ask before -v deletes the data of binds and external volumes, or if the stack came from another file',
+      'do not ask before -v deletes volumes without backups, or with -p alone binds and external volumes, or if the stack came from another file',
     )
     .option(
       '--remove-orphans',

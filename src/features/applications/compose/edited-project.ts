@@ -1,7 +1,13 @@
 import { resolve } from 'node:path';
 import type { AdoptionChoices } from '#core/state/adoptions.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { overlaps } from '#model/host-paths.ts';
-import { type DeployedTask, isBindVolume, type MountPlan } from '#features/data/project-volumes/document.ts';
+import {
+  type DeployedTask,
+  type KnownVolumes,
+  namedVolumesOf,
+  planMounts,
+} from '#features/data/project-volumes/document.ts';
 import { MAX_EXPANDED_SIZE, textStack } from './document.ts';
 import type { StoredProject } from './files-schemas.ts';
 import { loadProject, type Project, servicesToUpdate } from './loader/load-project.ts';
@@ -14,6 +20,7 @@ import { HOW_TO_MOVE_OUT, pathsToImport, enclosingBindVolumes } from './translat
 import { sortMounts } from './translate/mounts.ts';
 import { imageOf } from './translate/names.ts';
 import { asksForReplication, setProjectReplication } from './translate/replication.ts';
+import { serviceMounts } from './translate/stack.ts';
 
 // Translates files that were pasted or edited in the page, without any I/O.
 
@@ -28,8 +35,7 @@ export interface EditedProject {
   /** The sources of the stack's present binds of host paths. */
   readonly hostBinds: readonly string[];
   readonly seeds: Readonly<Record<string, string>>;
-  /** The paths of the copied binds that are deployed now, by volume. */
-  readonly presentBinds: Readonly<Record<string, string>>;
+  readonly knownVolumes: KnownVolumes;
   readonly images: readonly string[];
   readonly dockerNetworks: Readonly<Record<string, string>>;
 }
@@ -43,7 +49,11 @@ export interface EditLookups {
 /** Translates the edited files into a stack. Throws invalid_input. */
 export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: EditLookups) {
   const { stored, seeds } = edit;
-  const project = { ...withChoices(load(edit), edit.choices), importedBinds: edit.importedBinds };
+  const project = {
+    ...withChoices(load(edit), edit.choices),
+    importedBinds: edit.importedBinds,
+    knownVolumes: edit.knownVolumes,
+  };
   const { diagnostics, model } = project;
   for (const [name, service] of project.services)
     if (service.build && !edit.images.includes(imageOf(project, name)))
@@ -76,7 +86,6 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
   const { plan, ...stack } = textStack(project, networkOf, planned, (path) => storedBytes(stored, path));
   return {
     ...stack,
-    warnings: [...stack.warnings, ...abandonedData(plan, edit)],
     emptySeeds: plan.emptySeeds,
     project: { ...stored, ...mountSettings(project, plan), storage: [...project.storage] },
   };
@@ -117,13 +126,15 @@ function checkHostPaths(project: Project, { stored, hostBinds, seeds }: EditedPr
 
 const isBelow = (path: string, directory: string): boolean => path.startsWith(`${directory}/`);
 
-/** A bind's data is stored under its path, so it stays behind when the path changes. */
-function abandonedData(plan: MountPlan, { deployed, presentBinds }: EditedProject): string[] {
-  const left = deployed
-    .flatMap(({ volumes }) => volumes.flatMap(({ name, readOnly }) => (readOnly ? [] : name)))
-    .filter((name) => isBindVolume(plan.project, name) && !plan.holdings.some(({ volume }) => volume === name));
-  return [...new Set(left)].map(
-    (name) =>
-      `the bind ${presentBinds[name] ?? name} is no longer mounted; its data is kept under that path, and a new path starts empty`,
-  );
+/** The named volumes of files that were stored without a list of them. Each is stored under its key. */
+export function volumesOfFiles({ name, stored }: Pick<EditedProject, 'name' | 'stored'>): KnownVolumes {
+  const options = { ...storedOptions(name, stored), maxSize: MAX_EXPANDED_SIZE };
+  for (const profiles of [['*'], options.profiles])
+    try {
+      const project = loadProject({ ...options, profiles });
+      return namedVolumesOf(planMounts(project, serviceMounts(project)));
+    } catch (error) {
+      if (!(error instanceof TaskOrgError)) throw error;
+    }
+  return {};
 }

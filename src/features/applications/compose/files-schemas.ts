@@ -5,6 +5,11 @@ import { Closed, Str, Whole } from '#model/record-schemas.ts';
 
 export const FILE_LIMITS = { files: 100, textBytes: 512 * 1024, variables: 500 } as const;
 
+/** The records version from which the stored files say where a stack's data is, and where it was deployed from. */
+export const IDENTITY_VERSION = 15;
+
+export const MayLeaveData = Type.Optional(Type.Boolean({ description: "deploy in spite of the plan's leftData" }));
+
 export const StackFile = Closed({
   path: Type.String({
     minLength: 1,
@@ -68,6 +73,7 @@ export const DeployFiles = Closed({
   recreate: Type.Optional(Type.Boolean({ description: 'as up --force-recreate' })),
   bindsOn: Type.Optional(Type.String({ maxLength: 128, description: 'as up --binds-on' })),
   dryRun: Type.Optional(Type.Boolean({ description: 'return the plan and change nothing' })),
+  mayLeaveData: MayLeaveData,
   removeOrphans: Type.Optional(Type.Boolean({ description: 'remove services that the files no longer have' })),
 });
 export type DeployFiles = Static<typeof DeployFiles>;
@@ -103,6 +109,39 @@ export const ProjectSettings = Type.Object({
 });
 export type ProjectSettings = Static<typeof ProjectSettings>;
 
+export const NamedVolumes = Type.Record(
+  Type.String(),
+  Closed({ name: Str(255), isExternal: Type.Optional(Type.Boolean()) }),
+  { maxProperties: 2048, description: 'by volume: the name that Docker would give it' },
+);
+
+/** `holder`: the task that has its volumes. `image` has no tag. A mount's `volume` may be a host path. */
+const ServiceData = Closed({
+  service: Type.String(),
+  task: Type.String(),
+  holder: Type.String(),
+  image: Type.String(),
+  mounts: Type.Array(Closed({ target: Type.String(), volume: Type.String() })),
+  /** Its holder has no backups. */
+  isUnprotected: Type.Optional(Type.Literal(true)),
+});
+export type ServiceData = Static<typeof ServiceData>;
+
+/** The answer to `GET /stacks/:name/identity`, which is not_found until every machine is upgraded. */
+export const StackIdentity = Type.Object({
+  volumes: NamedVolumes,
+  unprotected: Type.Array(Type.String(), { description: 'volumes without backups, which the trash cannot take' }),
+  folders: Type.Array(
+    Type.Object({
+      machine: Type.String(),
+      id: Type.String(),
+      isHere: Type.Boolean({ description: 'it is on the machine that answers' }),
+    }),
+    { description: 'for each machine on which up was run: the last folder' },
+  ),
+});
+export type StackIdentity = Static<typeof StackIdentity>;
+
 /** All that a revision keeps. It is compressed and encrypted as a whole. */
 export const StoredProject = Closed({
   ...ProjectSettings.properties,
@@ -111,7 +150,18 @@ export const StoredProject = Closed({
   resources: Type.Record(Type.String(), Type.String(), { description: 'files of secrets and configs, as base64' }),
   binds: Type.Record(Type.String(), Type.String(), { description: 'the paths of copied binds, by volume' }),
   /** The peer sets this field. It maps volumes to their seeds, and Docker networks to their machines. */
-  deployed: Type.Optional(Closed({ seeds: StringMap, images: Strings, dockerNetworks: StringMap })),
+  deployed: Type.Optional(
+    Closed({
+      seeds: StringMap,
+      images: Strings,
+      dockerNetworks: StringMap,
+      /** Since version 15, like the next two. It includes those that the files no longer have. */
+      volumes: Type.Optional(NamedVolumes),
+      services: Type.Optional(Type.Array(ServiceData)),
+      /** By node id: the folder on that machine. */
+      folders: Type.Optional(StringMap),
+    }),
+  ),
 });
 export type StoredProject = Static<typeof StoredProject>;
 

@@ -6,7 +6,7 @@ import { CopyOfField } from '#model/copy-views.ts';
 import { EndsHistory, MissingGrants, TaskView } from '#services/api/schemas.ts';
 import { SpacePlan } from '#services/api/schemas-data.ts';
 import { StartAdopted } from './core/adoption.ts';
-import { StoredProject } from './files-schemas.ts';
+import { MayLeaveData, NamedVolumes, StoredProject } from './files-schemas.ts';
 import { STACK_LIMITS, StackName } from './model.ts';
 
 export {
@@ -34,6 +34,7 @@ export type StackValue = Static<typeof StackValue>;
 
 const DEPLOY_OPTIONS = {
   dryRun: Flag('return the plan and change nothing'),
+  mayLeaveData: MayLeaveData,
   recreate: Flag('also replace the containers of unchanged services'),
   removeOrphans: Flag('remove services that the project no longer has; their data stays'),
   bindsOn: Type.Optional(
@@ -54,6 +55,10 @@ export const DeployRequest = Closed({
   values: Type.Optional(Type.Array(StackValue, { maxItems: 256, description: "the stack's own secrets and configs" })),
   source: Type.Optional(Type.String({ description: 'where the stack came from, for listings' })),
   project: Type.Optional(StoredProject),
+  volumes: Type.Optional(NamedVolumes),
+  folder: Type.Optional(
+    Type.String({ maxLength: 64, description: "identifies the project's folder, if it is on this peer's machine" }),
+  ),
   isPartial: Flag('the tasks are only a part of that project, or differ from it'),
   keep: Names('tasks that keep their deployed documents, except for the number of replicas'),
   imageIds: Type.Optional(
@@ -116,6 +121,16 @@ export const DeployView = Type.Object({
   ),
   blocked: Type.Optional(
     Type.String({ description: 'in a dry run: what a machine must allow, or the user must choose, first' }),
+  ),
+  leftData: Type.Optional(
+    Type.Array(Type.Object({ message: Type.String(), dockerVolume: Type.Optional(Type.String()) }), {
+      description: 'data that a service would start without; the deployment needs mayLeaveData',
+    }),
+  ),
+  importable: Type.Optional(
+    Type.Array(Type.String(), {
+      description: "in a dry run: Docker's volumes that would replace no data of the stack",
+    }),
   ),
   notAllowed: Flag('it is blocked by the allow-lists'),
   irreversible: Type.Optional(Type.String({ description: 'in a dry run: why this cannot be deployed as an update' })),

@@ -1,9 +1,10 @@
 import { textOptions } from './document.ts';
-import { stackFromFiles } from './edited-project.ts';
+import { stackFromFiles, volumesOfFiles } from './edited-project.ts';
 import { findProjectName } from './loader/load-project.ts';
 import type { ComposeText } from './schemas.ts';
 
 export const composeReaders = {
   name: (text: ComposeText, _lookups: object) => findProjectName(textOptions(text)),
   stack: stackFromFiles,
+  volumes: volumesOfFiles,
 };

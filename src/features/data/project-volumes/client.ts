@@ -12,7 +12,6 @@ import {
   type DeployedTask,
   hasDigest,
   importSeed,
-  isBindVolume,
   MOUNTED,
   type MountPlan,
   type MountProject,
@@ -105,24 +104,6 @@ export async function deployedTasksOf(client: ApiClient, project: string): Promi
 
 export const projectVolumes = async (client: ApiClient, project: string): Promise<string[]> =>
   (await client.get<{ items: string[] }>(projectRoute(project))).items;
-
-/**
- * A bind's data is stored under its path, so it stays behind when the path changes or an enclosing directory becomes a bind.
- * Describes that case: some bind starts without data, while the data of another is no longer mounted. `plan`: of the whole project.
- */
-export function abandonedBinds({ project, holdings }: MountPlan, withData: readonly string[]): string | undefined {
-  const fresh = holdings.flatMap(({ path, volume, isData }) =>
-    path && isData && !withData.includes(volume) ? path : [],
-  );
-  const left = withData.filter(
-    (name) => isBindVolume(project, name) && !holdings.some(({ volume }) => volume === name),
-  );
-  if (fresh.length === 0 || left.length === 0) return undefined;
-  return (
-    `${[...new Set(fresh)].join(', ')} would start with the local files only, and what the application wrote to the bind ` +
-    `${left.join(', ')} would no longer be mounted; to keep using it, first copy it into the project with task-org volume cp`
-  );
-}
 
 /** Uploads what the cluster lacks. Call it before the tasks are submitted; running ones are not affected. */
 export async function deliverMounts(

@@ -1,11 +1,10 @@
-import { hash } from 'node:crypto';
 import { posix } from 'node:path';
 import { TaskOrgError } from '#model/errors.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { TaskDocument } from '#model/task-document-schema.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
-import { NAME_PATTERN, type TaskSpec } from '#model/task-spec.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
 import {
   type Candidate,
   type DeployedTask,
@@ -14,8 +13,36 @@ import {
   NAMED_OWNER_SUFFIX,
   OWNER_COMMAND,
 } from './grouping.ts';
+import {
+  ADOPTED_SUFFIX,
+  anonymousVolume,
+  bindVolume,
+  digest,
+  importSeed,
+  isAdoptedSeed,
+  type KnownVolumes,
+  LIVE_SUFFIX,
+  namedVolume,
+  seedName,
+  validName,
+} from './names.ts';
 
 export { type DeployedTask, deployedTasks, NAMED_OWNER_SUFFIX } from './grouping.ts';
+export {
+  anonymousVolume,
+  baseSeed,
+  bindVolume,
+  hasDigest,
+  importSeed,
+  isAdoptedSeed,
+  isBindVolume,
+  isEmptySeed,
+  isLiveSeed,
+  isProjectVolume,
+  type KnownVolumes,
+  mayBeBindOf,
+  seedPrefix,
+} from './names.ts';
 
 // From a project's named volumes and relative binds to task fields. Pure.
 
@@ -28,6 +55,7 @@ export interface Mount {
   readonly subPath?: string | undefined;
   /** The volume's name in Docker, if that is not `PROJECT_KEY`. */
   readonly dockerName?: string | undefined;
+  readonly isExternal?: boolean;
   /** Of a volume that replaces a host path: that path. `source` is then the path that the service binds, at or below it. */
   readonly importedFrom?: string;
   /** The same for a folder that `adopt` copied, which has no seed until git delivers files to it. `storedAs`: its path as the project's files write it. */
@@ -59,6 +87,8 @@ export interface MountProject {
   readonly directory: string;
   /** The stack's tasks that will remain. Groups keep their owners, and include deployed services that share a volume. */
   readonly deployed?: readonly DeployedTask[];
+  /** The named volumes that the stack has had. */
+  readonly knownVolumes?: KnownVolumes;
   /** By volume: the seeds to use, where there is no directory to read. */
   readonly seeds?: ReadonlyMap<string, string>;
 }
@@ -81,6 +111,7 @@ interface Store {
   readonly path?: string;
   readonly seed?: string;
   readonly dockerName?: string;
+  readonly isExternal?: boolean;
   readonly importedFrom?: string;
   /** The folder that `adopt` copied into the volume's `content`. */
   readonly adoptedFrom?: string;
@@ -100,57 +131,15 @@ export const MOUNTED = 'mounted';
 /** Written into a project by `compose checkout`. It does not count as a change of a bind. */
 export const CHECKOUT_FILE = '.task-org.json';
 
-/** Ends the seed of a live bind, by which every copy of the project can tell that the volume is a live folder's. */
-const LIVE_SUFFIX = '000000000000';
-export const isLiveSeed = (seed = ''): boolean => seed.endsWith(LIVE_SUFFIX);
-
-/** Ends the seeds of an adopted folder. They have only git's files, which are a part of the folder. */
-const ADOPTED_SUFFIX = 'aaaaaaaaaaaa';
-export const isAdoptedSeed = (seed = ''): boolean => seed.endsWith(ADOPTED_SUFFIX);
-
-const digest = (text: string, length: number): string => hash('sha256', text).slice(0, length);
-export const seedPrefix = (project: string): string => `files-${digest(project, 12)}-`;
 const isOff = (backup: ServiceMounts['backup']): boolean => backup === 'off' || backup === false;
 const contains = (dir: string, path: string): boolean => `${path}/`.startsWith(`${dir}/`);
 
-/** Stored in backups: the result for a given text must never change. */
-const validName = (text: string): string =>
-  new RegExp(NAME_PATTERN).test(text) ? text : `${text.replaceAll(/[^\w-]+/g, '-').slice(0, 54)}-${digest(text, 8)}`;
-
-/** The same whatever the files are: a seed is delivered once, so the original is never merged in again. */
-export const importSeed = (project: string, path: string): string =>
-  `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
-
-const seedName = (project: string, path: string, ofFiles: string, suffix: string): string =>
-  `${seedPrefix(project)}${digest(path, 8)}-${digest(ofFiles, 32 - suffix.length)}${suffix}`;
-
-/** Holds the base of an adopted folder's first merge: git's files, as they were when the folder had them already. No task names it. */
-export const baseSeed = (project: string, volume: string): string => seedName(project, volume, volume, ADOPTED_SUFFIX);
-
-export const hasDigest = (seed: string, ofFiles: string): boolean => seed.endsWith(`-${digest(ofFiles, 32)}`);
-
-/** Whether it stands for a folder that did not exist. */
-export const isEmptySeed = (seed = ''): boolean => hasDigest(seed, '');
-
-/** `path`: relative to the project's directory if the files write it so. */
-export const bindVolume = (project: string, path: string): string => validName(`${project}/${path}`);
-
-/** Whether `directory` has the path of this bind in some copy of the project. */
-export function mayBeBindOf(project: string, volume: string, directory: string): boolean {
-  const tails = directory.split('/').map((_, i, names) => names.slice(i).join('/'));
-  return tails.some((tail) => ['', '../', '../../'].some((up) => bindVolume(project, up + tail) === volume));
-}
-
-export const anonymousVolume = (project: string, service: string, target: string): string =>
-  validName(`${project}_${service}:${target}`);
-
-/** Whether this is the name that `planMounts` gives to a relative bind, `PROJECT/PATH` made valid. */
-export const isBindVolume = (project: string, volume: string): boolean =>
-  volume.startsWith(`${project}-`.slice(0, 54)) && /-[0-9a-f]{8}$/.test(volume);
-
-/** Whether `planMounts` made this name for the project. Such a volume is the same one, whichever task holds it. */
-export const isProjectVolume = (project: string, volume: string): boolean =>
-  volume.startsWith(`${project}_`.slice(0, 54)) || isBindVolume(project, volume);
+export const namedVolumesOf = ({ holdings }: Pick<MountPlan, 'holdings'>): KnownVolumes =>
+  Object.fromEntries(
+    holdings.flatMap(({ volume, dockerName: name, isExternal }) =>
+      name === undefined ? [] : [[volume, { name, ...(isExternal && { isExternal }) }]],
+    ),
+  );
 
 /** `digests`: of the content at each bind's path. Without them the plan can be shown but not deployed. */
 export function planMounts(
@@ -253,9 +242,17 @@ function usesOf(
         };
         return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(importedFrom, mount.source)) };
       }
+      if (mount.type === 'volume' && mount.source === '') {
+        const store = { volume: anonymousVolume(project.name, service.name, mount.target) };
+        return { service, mount, store, subPath: mount.subPath };
+      }
       if (mount.type === 'volume') {
-        const key = `${project.name}_${mount.source || `${service.name}:${mount.target}`}`;
-        const store = { volume: validName(key), ...(mount.source && { dockerName: mount.dockerName ?? key }) };
+        const { source, dockerName = `${project.name}_${source}`, isExternal } = mount;
+        const store = {
+          volume: namedVolume(project.name, source, dockerName, project.knownVolumes),
+          dockerName,
+          ...(isExternal && { isExternal }),
+        };
         return { service, mount, store, subPath: mount.subPath };
       }
       const path = rootOf(mount.source);

@@ -10,6 +10,8 @@ import type { BlobService, StoredSnapshot } from '#storage/blobs/types.ts';
 import type { MountContext } from './context.ts';
 import type { BackupService } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { answerDockerVolumes, findDockerVolumes, METHOD_DOCKER_VOLUMES } from './docker-volumes.ts';
+import { answerDeleteVolumes, deleteLocalVolumes, type LocalVolume, METHOD_DELETE_VOLUMES } from './local-volumes.ts';
 import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
 import { seedManifest } from './seed-files.ts';
 import { seedVolumes } from './seeding.ts';
@@ -17,6 +19,7 @@ import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts, stageSe
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
 import { volumeRoutes } from './volume-routes.ts';
 
+export type { LocalVolume } from './local-volumes.ts';
 export { SEED_PART } from './seed-files.ts';
 export { arrivals, liveHolder, type Move, planTransfer } from './transfer-plan.ts';
 
@@ -37,6 +40,8 @@ export interface VolumeTransfers {
   readonly partsIn: WithoutContext<typeof partsIn>;
   readonly stageSelection: WithoutContext<typeof stageSelection>;
   readonly storeEmptySeed: WithoutContext<typeof storeEmptySeed>;
+  readonly findInDocker: (project: string, names: string[]) => ReturnType<typeof findDockerVolumes>;
+  readonly deleteLocal: (volumes: readonly LocalVolume[]) => Promise<string[]>;
   /** Names of the parts in a task's newest backup. */
   readonly partsOf: (task: string, signal: AbortSignal) => Promise<readonly string[]>;
 }
@@ -50,7 +55,7 @@ export interface ProjectVolumeService extends FeatureService {
 }
 
 export function createProjectVolumeService(
-  { driver, runtime, clock, log }: FeatureContext,
+  context: FeatureContext,
   blobs: BlobService,
   {
     hooks,
@@ -61,7 +66,9 @@ export function createProjectVolumeService(
   stacks: Pick<MountContext, 'dataOwnersOf' | 'isStackData' | 'movedVolumes'>,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): ProjectVolumeService {
-  const [{ peer, propose }, selections] = [driver, new Set<StoredSnapshot>()];
+  const { driver, runtime, clock, log } = context;
+  const { peer, propose } = driver;
+  const selections = new Set<StoredSnapshot>();
   const ctx: MountContext = {
     peer,
     propose,
@@ -78,7 +85,13 @@ export function createProjectVolumeService(
     snapshots: async () => ({ roots: [...selections].map(({ root }) => root), storedHere: new Set() }),
   });
   return {
+    onRequest: (method, payload) => {
+      if (method === METHOD_DOCKER_VOLUMES) return answerDockerVolumes(context, payload);
+      return method === METHOD_DELETE_VOLUMES ? answerDeleteVolumes(context, payload) : undefined;
+    },
     transfers: {
+      findInDocker: findDockerVolumes.bind(null, context),
+      deleteLocal: deleteLocalVolumes.bind(null, context),
       arrange: arrangeVolumes.bind(null, ctx),
       storeEmptySeed: storeEmptySeed.bind(null, ctx),
       partsIn: partsIn.bind(null, ctx),

@@ -1,12 +1,10 @@
 import { expect, it } from 'vitest';
 import { ApiClient } from '#client/api-client.ts';
 import { keptByDocker } from '#features/applications/compose/cli/down-volumes.ts';
-import { otherNames, renameWarnings } from '#features/applications/compose/cli/other-names.ts';
+import { otherNames } from '#features/applications/compose/cli/other-names.ts';
 import { findExistingData } from '#features/applications/compose/cli/up-engine.ts';
 import { serviceMounts, translateProject } from '#features/applications/compose/translate/stack.ts';
-import { abandonedBinds } from '#features/data/project-volumes/client.ts';
 import { planMounts } from '#features/data/project-volumes/document.ts';
-import { imageVolumeAt } from '#model/data-paths.ts';
 import { withEnvironment } from '#test/fixtures/environment.ts';
 import { load, web } from './project.ts';
 
@@ -31,32 +29,12 @@ it('down -v names writable binds and external volumes, and binds also without th
   expect(kept()).toEqual([expect.stringContaining('shop-db-'), expect.stringContaining('shop-conf-')]);
 });
 
-it.each([
-  ['./data/db:/a', './storage:/a', true],
-  ['./data/db:/a', './data/db:/a ./data:/backup:ro', true],
-  ['./data/db:/a ./data:/b', './data/db:/a', true],
-  ['./db:/a', './db:/elsewhere ./new:/b', false],
-  ['./db:/a ./old:/b', './db:/a ./conf:/b:ro', false],
-  ['own:/a /anonymous', './db:/a', false],
-])('from %s to %s, data of a bind is left behind: %s', (before, after, isAbandoned) => {
-  expect(abandonedBinds(planOf(after), volumesOf(before)) !== undefined).toBe(isAbandoned);
-});
-
-it.each([
-  ['a renamed service', 'own:/a', ['remove old', 'create web'], ['/image']],
-  ['a removed service', 'own:/a', ['remove old'], []],
-  ['a renamed volume', 'ext:/a', ['update old'], ['/a']],
-  ['a volume at another path', 'own:/b', ['update old'], []],
-])('names the data that is left behind by %s', async (_, mounts, actions, paths) => {
-  const [own, bind] = volumesOf('own:/a ./db:/db');
-  const volumes = [{ name: own, path: '/a' }, { name: bind, path: '/db' }, imageVolumeAt('/image')];
-  const client = { get: async () => ({ items: [{ id: 'old.0', task: 'old', backups: 1, volumes }] }) };
-  const steps = actions
-    .map((text) => text.split(' '))
-    .map(([action, task]) => ({ action, task, fields: action === 'update' ? ['volumes'] : [] }));
-  expect(await renameWarnings(client as never, planOf(mounts), steps as never)).toEqual(
-    paths.map((path) => expect.stringContaining(`old.0 at ${path} is no longer mounted`)),
-  );
+/** A peer whose other stacks came from a folder that is gone, and run the service `web` on `image`. */
+const peerWith = (items: (route: string) => unknown[], image = 'a') => ({
+  get: async (route: string) =>
+    /^\/v1\/stacks\/[^/]+$/.test(route)
+      ? { source: '/gone/compose.yaml', tasks: [{ service: 'web', image }] }
+      : { items: items(route) },
 });
 
 it.each([
@@ -74,16 +52,20 @@ it.each([
     [`/v1/mounts/projects/${project}`]: [...volumes],
     '/v1/mounts/projects/busy/tasks': [{ service: 'db' }],
   };
-  const get = async (route: string) => ({ items: answers[route] ?? [] });
-  expect(await otherNames({ get } as never, load(fileOf('own:/a ext:/b')))).toEqual(names);
+  const client = peerWith((route) => answers[route] ?? []);
+  expect(await otherNames(client as never, load(fileOf('own:/a ext:/b')))).toEqual(names);
 });
 
+const oldWeb = (route: string): unknown[] =>
+  route === '/v1/volumes' ? [{ task: 'old-web' }] : route.endsWith('/old') ? ['old_own'] : [];
+
 it('finds the project under another name from before it had a group', async () => {
-  const get = async (route: string) => ({
-    items: route === '/v1/volumes' ? [{ task: 'old-web' }] : route.endsWith('/old') ? ['old_own'] : [],
-  });
   const project = load(`${fileOf('own:/a')}\nx-task-org: {group: all}`);
-  expect(await otherNames({ get } as never, project)).toEqual(['old']);
+  expect(await otherNames(peerWith(oldWeb) as never, project)).toEqual(['old']);
+});
+
+it('does not take another project for this one because a service and a volume have the same names', async () => {
+  expect(await otherNames(peerWith(oldWeb, 'postgres') as never, load(fileOf('own:/a')))).toEqual([]);
 });
 
 it('takes a peer that does not answer for one without data only in a dry run', async () => {
@@ -93,7 +75,7 @@ it('takes a peer that does not answer for one without data only in a dry run', a
     draft: translateProject(project),
     imports: [],
     withheld: [],
-    steps: [{ action: 'create' }],
+    plan: { steps: [{ action: 'create' }] },
   };
   const find = (dryRun: boolean) =>
     withEnvironment({ DOCKER_HOST: 'unix:///nonexistent/docker.sock' }, () =>

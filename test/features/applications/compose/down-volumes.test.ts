@@ -54,7 +54,7 @@ it("keeps a removed task's data if no machine can list its volumes", async () =>
   const state = createState();
   state.tables.set(stacks.prefix, new Map([['photos', { dataOwners: ['photos-app'] }]]));
   state.dataSets.set('photos-app.0' as never, { id: 'photos-app.0', backups: [{}], branches: [] } as never);
-  const named = { stack: 'photos', unsaved: [], volumes: ['photos_a'], tasks: ['photos-app'] };
+  const named = { stack: 'photos', unsaved: [], services: [], volumes: ['photos_a'], tasks: ['photos-app'] };
   const select = (partsIn: () => Promise<string[]>) => selectNamedData(state, { partsIn } as never, named);
   expect(await select(async () => ['volume/photos_a'])).toBe('all');
   expect(await select(() => Promise.reject(new Error('its holder is away')))).toEqual({

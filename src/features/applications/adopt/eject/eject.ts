@@ -75,7 +75,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       });
     printWarnings([...loaded.diagnostics.warnings]);
     const taken = await findTakenDirectories(loaded, adoption?.choices);
-    const project = await tools.withImportedBinds(client, tools.withChoices(loaded, adoption?.choices));
+    const project = await tools.withStoredVolumes(client, tools.withChoices(loaded, adoption?.choices));
     const compose = {
       command: [...(await findCompose()), ...composeFlags(flags)],
       cwd: process.cwd(),

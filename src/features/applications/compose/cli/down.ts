@@ -1,6 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
-import { ignoreNotFound } from '#model/errors.ts';
 import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
@@ -16,7 +15,7 @@ import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
 import { keptByDocker, namedData } from './down-volumes.ts';
-import { withImportedBinds } from './import-binds.ts';
+import { fetchIdentity, withStoredVolumes } from './identity.ts';
 import { confirmOtherFile, describeOtherFile, projectInFolder, wholeStackHint } from './other-file.ts';
 import { isCopyStack, stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
@@ -36,7 +35,7 @@ export async function down(
 ): Promise<void> {
   const name = findProjectName(options);
   if (await isCopyStack(client, name)) {
-    for (const task of (await whileElecting(() => remove(client, name, false, timeout))).tasks)
+    for (const task of (await whileElecting(() => remove(client, name, false, { timeout }))).tasks)
       print(`${task} removed`);
     return;
   }
@@ -46,11 +45,12 @@ export async function down(
   const isOther = removeOrphans === true && (await confirmOtherFile(client, project, { yes: yes === true }));
   // Its binds and anonymous volumes may have the same names as those of the stack.
   const named = volumes ? (isOther ? { volumes: [], tasks: [] } : await namedData(client, options)) : undefined;
-  if (volumes && !yes) await confirmBinds(client, name, options, named);
+  const unprotected = volumes ? await confirmDeletion(client, options, named, yes) : undefined;
   const images = rmi && !isOther && (await findImagesToRemove(client, options, rmi, []));
   note(`stopping ${name}`);
-  const change = await whileElecting(() => remove(client, name, named ?? volumes, timeout));
-  const { tasks, warnings = [], trash, kept } = change;
+  const change = await whileElecting(() => remove(client, name, named ?? volumes, { timeout, unprotected }));
+  const { tasks, warnings = [], trash, kept, isIncomplete } = change;
+  if (isIncomplete) process.exitCode = 1;
   const isAllDeleted = volumes && kept === undefined;
   printWarnings(warnings);
   if (isAllDeleted) await whileElecting(() => removeProjectFiles(client, name));
@@ -63,7 +63,9 @@ export async function down(
       );
   if (tasks.length === 0) note(`${name} has no services`);
   if (kept !== undefined) {
-    note(`kept ${shortList(kept, 10)}, which the files here do not name`);
+    note(
+      `kept ${shortList(kept, 10)}, which -v does not delete: binds, external volumes, and what the files here do not name`,
+    );
     note(`to delete all data of ${name}: task-org compose -p ${name} down -v`);
   }
   if (isAllDeleted || trash !== undefined) noteDeletedData(trash?.[0]);
@@ -71,32 +73,40 @@ export async function down(
   if (images) await removeImages(client, images);
 }
 
-async function confirmBinds(client: ApiClient, name: string, options: LoadOptions, named?: NamedData): Promise<void> {
-  const deleted = (await projectVolumes(client, name)).filter((volume) => named?.volumes.includes(volume) ?? true);
-  const binds = keptByDocker(name, deleted, options);
-  if (binds.length === 0) return;
-  printWarnings([`unlike Docker, this also deletes the cluster's data of ${binds.join(', ')}, with its backups`]);
-  await confirm('Delete it?', false);
+/** Asks before data is deleted that Docker would keep, or that the trash cannot take. Returns true if there is any of the latter. */
+async function confirmDeletion(
+  client: ApiClient,
+  options: LoadOptions,
+  named: NamedData | undefined,
+  yes: boolean | undefined,
+): Promise<true | undefined> {
+  const name = findProjectName(options);
+  const isDeleted = (volume: string): boolean => named?.volumes.includes(volume) ?? true;
+  const identity = await fetchIdentity(client, name);
+  const unprotected = identity?.unprotected.filter(isDeleted) ?? [];
+  const stored = yes ? [] : (await projectVolumes(client, name)).filter(isDeleted);
+  const binds = keptByDocker(name, stored, options, identity?.volumes);
+  const warnings: string[] = [];
+  if (binds.length > 0)
+    warnings.push(`unlike Docker, this also deletes the cluster's data of ${binds.join(', ')}, with its backups`);
+  if (unprotected.length > 0)
+    warnings.push(
+      `the data of ${shortList(unprotected, 10)} has no backups, so it is deleted for good, without the trash`,
+    );
+  printWarnings(warnings);
+  if (warnings.length > 0) await confirm('Delete it?', yes);
+  return unprotected.length > 0 || undefined;
 }
 
-async function remove(
+const remove = (
   client: ApiClient,
   name: string,
   data: boolean | NamedData,
-  timeout: number | undefined,
-): Promise<StackRemoval> {
-  if (typeof data === 'boolean')
-    return await client.json('DELETE', stackRoute(name) + queryString({ volumes: data, timeout }));
-  const change = await client
-    .json<StackRemoval>('POST', `${stackRoute(name)}/down`, { ...data, timeout })
-    .catch(ignoreNotFound);
-  if (change !== undefined) return change;
-  // A peer of an earlier release deletes all data or none.
-  const kept = (await projectVolumes(client, name)).filter((volume) => !data.volumes.includes(volume));
-  if (kept.length === 0) return await remove(client, name, true, timeout);
-  printWarnings(['no data is deleted: deleting only a part of it needs this release on every machine']);
-  return { ...(await remove(client, name, false, timeout)), kept };
-}
+  fields: { readonly timeout: number | undefined; readonly unprotected?: true | undefined },
+): Promise<StackRemoval> =>
+  typeof data === 'boolean'
+    ? client.json('DELETE', stackRoute(name) + queryString({ volumes: data, ...fields }))
+    : client.json('POST', `${stackRoute(name)}/down`, { ...data, ...fields });
 
 /** Nothing is written back, so `docker compose up` would start on older data, or none. */
 async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Promise<void> {
@@ -104,7 +114,7 @@ async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Prom
   if (loaded === undefined) return;
   const adoption = await fetchAdoption(client, loaded.name);
   const chosen = withChoices(loaded, adoption?.choices);
-  const project = await withImportedBinds(client, chosen);
+  const project = await withStoredVolumes(client, chosen);
   const holdings = unlessInvalid(() => planMounts(project, serviceMounts(project)).holdings) ?? [];
   const places = holdings
     .filter(({ backedUp }) => backedUp)

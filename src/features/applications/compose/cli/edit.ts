@@ -1,16 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
 import type { OnProgress } from '#model/progress.ts';
-import {
-  abandonedBinds,
-  deliverMounts,
-  deployedTasksOf,
-  projectVolumes,
-} from '#features/data/project-volumes/client.ts';
+import { deliverMounts, deployedTasksOf } from '#features/data/project-volumes/client.ts';
 import { findProjectName, type LoadOptions, servicesToUpdate } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import { planBinds } from './bind-plan.ts';
-import { renameWarnings } from './other-names.ts';
 import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import type { UpFlags } from './up-flags.ts';
@@ -29,16 +23,14 @@ export async function prepareEdit(client: ApiClient, options: LoadOptions, given
   const send = <T extends DeployView>(fields: object): Promise<T> =>
     whileNoMaster(() => client.json<T>('PUT', route, { ...request, ...fields }));
   const plan = await send({ project: undefined, dryRun: true });
-  const abandoned = abandonedBinds(prepared.wholePlan, await whileNoMaster(() => projectVolumes(client, name)));
+  const leftData = (plan.leftData ?? []).map(({ message }) => message);
   return {
     ...prepared,
-    request,
+    request: { ...request, ...(leftData.length > 0 && { mayLeaveData: true }) },
     plan,
     binds,
-    /** Describes the data of a bind that would no longer be mounted. */
-    abandoned,
-    /** Describes the data that a renamed service or volume would leave behind. */
-    renamed: await whileNoMaster(() => renameWarnings(client, prepared.wholePlan, plan.steps)),
+    /** The data that a service would start without. The caller must get the owner's consent before it sends `request`. */
+    leftData,
     send,
     upload: async (progress: OnProgress): Promise<void> => {
       await whileNoMaster(() => deliverMounts(client, binds.delivered, { progress, movesVolumes: false }));

@@ -15,6 +15,7 @@ import type { Binds } from '../service/lifecycle-schemas.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
+import { fetchIdentity } from './identity.ts';
 import { planBinds } from './bind-plan.ts';
 import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
 import { warnOfChanges } from '#terminal/unapplied-changes.ts';
@@ -85,7 +86,10 @@ async function readBinds(
     throw new TaskOrgError('refused', `the project was deployed from ${source}; run this there, or deploy with up`);
   // For the seeds that live folders keep.
   const tasks = liveMounts().length > 0 ? await deployedTasksOf(client, project.name) : [];
-  return await prepareMounts({ ...project, deployed: tasks }, serviceMounts(project), (volume) =>
-    deployed.some((one) => one.volume === volume),
+  const knownVolumes = tasks.length > 0 ? (await fetchIdentity(client, project.name))?.volumes : undefined;
+  return await prepareMounts(
+    { ...project, deployed: tasks, ...(knownVolumes && { knownVolumes }) },
+    serviceMounts(project),
+    (volume) => deployed.some((one) => one.volume === volume),
   );
 }

@@ -71,7 +71,7 @@ export async function expectOriginalsUnchanged(
     // Another machine may not have the path.
     if (at && (await hasChangedSince(Buffer.from(path), at).catch(() => false)))
       throw new TaskOrgError('refused', `nothing was imported: ${path} has changed since its import`, {
-        hint: "to continue with the cluster's data, leave out --import-binds; to import again, first run task-org down -v, which deletes all data of the stack",
+        hint: "to continue with the cluster's data, leave out --import-binds; to import again, first run task-org compose -p PROJECT down -v, which deletes all data of the stack",
       });
   }
 }

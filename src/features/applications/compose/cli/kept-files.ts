@@ -5,7 +5,6 @@ import type { ApiClient } from '#client/api-client.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { formatTime } from '#model/dates.ts';
 import { ignoreNotFound } from '#model/errors.ts';
-import { confirm } from '#terminal/confirm.ts';
 import { printWarnings } from '#terminal/output.ts';
 import { ignoreUnavailable } from '#features/data/project-volumes/client.ts';
 import type { MountPlan } from '#features/data/project-volumes/document.ts';
@@ -14,7 +13,7 @@ import { discoverFiles, type LoadOptions, loadProject, type Project } from '../l
 import { isFromGit, mountSettings, storedOptions } from '../stored-project.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
-import type { UpFlags } from './up-flags.ts';
+import { confirmUp, type UpFlags } from './up-flags.ts';
 
 // Collects the project files that the cluster stores, and checks them against edits made in the page.
 
@@ -106,8 +105,8 @@ export async function lostValues(client: ApiClient, project: Project, local: Sto
 }
 
 /**
- * Returns a check that warns, once for each edit in the page, if `local` would undo it. It asks only at a terminal: scripts go on,
- * as they always have. The check resolves to the edit if `local` includes it.
+ * Returns a check that asks, once for each edit in the page, if `local` would undo it.
+ * The check resolves to the edit if `local` includes it.
  */
 export function editCheck(client: ApiClient, name: string, options: LoadOptions, local: StoredProject, flags: UpFlags) {
   let answered: number | undefined;
@@ -130,7 +129,7 @@ export function editCheck(client: ApiClient, name: string, options: LoadOptions,
         : `${edit.by} edited ${name} in the page or through the API at ${when} (revision ${edit.revision}), and these files lack that edit`,
       `to get it: task-org compose -p ${name} checkout DIR --revision ${revision}`,
     ]);
-    if (process.stdin.isTTY && !flags.dryRun) await confirm('Deploy these files, and undo that edit?', flags.yes);
+    await confirmUp('Deploy these files, and undo that edit?', flags);
     return undefined;
   };
 }

@@ -1,16 +1,19 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { repositoryOf } from '#model/image-reference.ts';
-import { warnAndAsk } from '#terminal/history-loss.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { ignoreUnavailable, projectVolumes } from '#features/data/project-volumes/client.ts';
-import { planMounts } from '#features/data/project-volumes/document.ts';
+import { CHECKOUT_FILE, planMounts } from '#features/data/project-volumes/document.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { StackDetail } from '../schemas.ts';
 import { storedOptions } from '../stored-project.ts';
 import { imageOf } from '../translate/names.ts';
 import { serviceMounts } from '../translate/stack.ts';
+import { fetchIdentity, folderId } from './identity.ts';
 import { fetchAllServices, fetchProject, stackRoute, unlessInvalid } from './project.ts';
+import { confirmUp, type UpFlags } from './up-flags.ts';
 
 // A project is named after its folder by default, so an unrelated Compose file can have the name of a deployed stack.
 
@@ -27,7 +30,7 @@ export function projectInFolder(options: LoadOptions): Project | undefined {
 }
 
 /** Of the deployed stack, or else of its stored files. A temporary copy has none. */
-async function originOf(client: ApiClient, name: string): Promise<Origin | undefined> {
+export async function originOf(client: ApiClient, name: string): Promise<Origin | undefined> {
   const stack = await client.get<StackDetail>(stackRoute(name)).catch(ignoreNotFound);
   if (stack?.copyOf !== undefined) return undefined;
   if (stack !== undefined) return { source: stack.source, services: stack.tasks.filter(({ service }) => service) };
@@ -39,32 +42,54 @@ async function originOf(client: ApiClient, name: string): Promise<Origin | undef
   return { source: project.files.join(), services };
 }
 
-/**
- * Says where the stack came from, if it has nothing in common with `project`: no file, no service with the same image, and no named
- * volume. Binds do not count, because `./data` is another directory in each folder.
- */
-export async function describeOtherFile(client: ApiClient, project: Project): Promise<string | undefined> {
-  const { name, files, allServices, model } = project;
-  const origin = await originOf(client, name).catch(ignoreUnavailable);
-  if (!origin?.services.length || origin.source.split(',').some((path) => files.includes(path))) return undefined;
-  const isShared = ({ service, image }: Origin['services'][number]): boolean =>
-    allServices.has(service) && repositoryOf(image) === repositoryOf(imageOf(project, service));
-  if (origin.services.some(isShared)) return undefined;
-  const volumes = await projectVolumes(client, name);
-  if (Object.keys(model.volumes ?? {}).some((key) => volumes.includes(`${name}_${key}`))) return undefined;
-  return `the stack ${name} was deployed from ${origin.source || 'elsewhere'}, which has nothing in common with ${files.join(', ')}`;
+/** The services of `origin` that `project` has too, with the same image. `name` is that stack's, since built images are named after it. */
+export const commonServices = (project: Project, name: string, { services }: Origin): Origin['services'] =>
+  services.filter(
+    ({ service, image }) =>
+      project.allServices.has(service) && repositoryOf(image) === repositoryOf(imageOf({ ...project, name }, service)),
+  );
+
+/** The machines that the stack was deployed on, unless this machine or this folder is among them. Docker would have a project on each. */
+async function otherMachines(client: ApiClient, { name, directory }: Project): Promise<string[]> {
+  if (!client.isLocal || existsSync(join(directory, CHECKOUT_FILE))) return [];
+  const { folders = [] } = (await fetchIdentity(client, name)) ?? {};
+  const isKnown = folders.some(({ isHere, id }) => isHere || id === folderId(directory));
+  return isKnown ? [] : folders.map(({ machine }) => machine).sort();
 }
 
-/** Warns before a command changes a stack that came from another file, and asks at a terminal. Returns whether it is such a stack. */
+/**
+ * Says where the stack came from, if that is a folder of another machine, or has nothing in common with `project`: no file, and no
+ * service with the same image.
+ */
+async function findOtherOrigin(client: ApiClient, project: Project) {
+  const { name, files } = project;
+  const origin = await originOf(client, name).catch(ignoreUnavailable);
+  if (!origin?.services.length) return undefined;
+  const from = `the stack ${name} was deployed from ${origin.source || 'elsewhere'}`;
+  const machines = await otherMachines(client, project);
+  if (machines.length > 0)
+    return { problem: `${from} on ${machines.join(', ')}, and never from this machine`, isOnOtherMachine: true };
+  const isRelated =
+    origin.source.split(',').some((path) => files.includes(path)) || commonServices(project, name, origin).length > 0;
+  return isRelated ? undefined : { problem: `${from}, which has nothing in common with ${files.join(', ')}` };
+}
+
+export const describeOtherFile = async (client: ApiClient, project: Project): Promise<string | undefined> =>
+  (await findOtherOrigin(client, project))?.problem;
+
+/** Asks before a command changes a stack that came from another file. Returns whether it is such a stack. */
 export async function confirmOtherFile(
   client: ApiClient,
   project: Project | undefined,
-  { yes, dryRun }: { readonly yes?: boolean; readonly dryRun?: boolean },
+  flags: Pick<UpFlags, 'yes' | 'dryRun' | 'check'>,
 ): Promise<boolean> {
   const problem = project && (await describeOtherFile(client, project));
   if (!project || !problem) return false;
-  const advice = `give this project its own name with -p or name:, or first save that stack's files with task-org compose -p ${project.name} checkout DIR`;
-  await warnAndAsk([problem, advice], `Change the stack ${project.name} anyway?`, yes || dryRun);
+  printWarnings([
+    problem,
+    `if this is another project, give it its own name with -p or name:; to get that stack's files: task-org compose -p ${project.name} checkout DIR`,
+  ]);
+  await confirmUp(`Change the stack ${project.name} anyway?`, flags);
   return true;
 }
 
@@ -103,9 +128,12 @@ export async function servicesOfFile(
 ): Promise<readonly string[] | undefined> {
   const project = projectInFolder(options);
   const unknown = named.find((service) => !project?.allServices.has(service));
-  const problem = project && (named.length === 0 || unknown) && (await describeOtherFile(client, project));
-  if (!project || !problem) return named;
+  const other = project && (await findOtherOrigin(client, project));
+  if (!project || !other) return named;
+  const { problem, isOnOtherMachine } = other;
   const hint = wholeStackHint(project.name);
+  if (isOnOtherMachine) throw new TaskOrgError('refused', `nothing was changed: ${problem}`, { hint });
+  if (named.length > 0 && !unknown) return named;
   if (unknown) throw new TaskOrgError('not_found', `this file has no service ${unknown}: ${problem}`, { hint });
   printWarnings([`${problem}; ${hint}`]);
   const deployed = (await fetchAllServices(client, project.name)).map(({ service }) => service);

@@ -1,18 +1,14 @@
+import { existsSync } from 'node:fs';
 import type { ApiClient } from '#client/api-client.ts';
-import { imageVolumeAt } from '#model/data-paths.ts';
 import type { VolumeView } from '#services/api/schemas-data.ts';
 import type { Listing } from '#terminal/output.ts';
 import { deployedTasksOf, projectVolumes, ignoreUnavailable } from '#features/data/project-volumes/client.ts';
-import {
-  isBindVolume,
-  type MountPlan,
-  NAMED_OWNER_SUFFIX,
-  planMounts,
-} from '#features/data/project-volumes/document.ts';
+import { NAMED_OWNER_SUFFIX, planMounts } from '#features/data/project-volumes/document.ts';
 import type { Project } from '../loader/load-project.ts';
-import type { DeployView } from '../schemas.ts';
 import { taskNameOf } from '../translate/names.ts';
 import { serviceMounts } from '../translate/stack.ts';
+import { fetchIdentity, folderId } from './identity.ts';
+import { commonServices, originOf } from './other-file.ts';
 
 const MAX_CANDIDATES = 64;
 
@@ -20,17 +16,36 @@ const listVolumes = async (client: ApiClient): Promise<readonly VolumeView[]> =>
   (await client.get<Listing<VolumeView>>('/v1/volumes')).items;
 
 /**
- * Finds other names under which the cluster has this project's data, if it has none under the present name. Only the
- * content identifies a renamed folder, so a project matches if it has data for at least half of the same mounts. A project
- * that is found only by a former group must have exactly the same mounts, and no other services.
+ * Whether the stack `name` came from this project's folder, which may have been renamed. Without that proof, its own folder must be
+ * gone, and most of the services of both must have the same names and images.
  */
-export async function otherNames(client: ApiClient, project: Project): Promise<string[]> {
+async function isFormerName(client: ApiClient, project: Project, name: string, isInGit: boolean): Promise<boolean> {
+  const origin = await originOf(client, name);
+  if (origin === undefined) return false;
+  const sources = origin.source.split(',');
+  const { folders = [] } = (await fetchIdentity(client, name)) ?? {};
+  const isSameFolder =
+    folders.some(({ id }) => id === folderId(project.directory)) ||
+    sources.some((path) => project.files.includes(path));
+  if (isSameFolder) return true;
+  const isElsewhere = client.isLocal && folders.length > 0 && !folders.some(({ isHere }) => isHere);
+  if (!isInGit && (isElsewhere || sources.some((path) => existsSync(path)))) return false;
+  const common = commonServices(project, name, origin).length;
+  return 2 * common > Math.max(origin.services.length, project.services.size);
+}
+
+/**
+ * Finds other names under which the cluster has this project's data, if it has none under the present name. The candidates have
+ * data for at least half of the same mounts. One that is found only by a former group must have exactly the same mounts, and no
+ * other services. `isInGit`: the folder is a temporary checkout, so the stack's own may well exist.
+ */
+export async function otherNames(client: ApiClient, project: Project, isInGit = false): Promise<string[]> {
   const holdingsAs = (name: string) => {
     const services = serviceMounts(project).map((one) => ({
       ...one,
       taskName: taskNameOf(name, one.name),
     }));
-    return planMounts({ ...project, name }, services).holdings.filter(({ backedUp }) => backedUp);
+    return planMounts({ ...project, name, knownVolumes: {} }, services).holdings.filter(({ backedUp }) => backedUp);
   };
   const own = holdingsAs(project.name);
   const hasDataAs = async (name: string): Promise<boolean> => {
@@ -44,7 +59,7 @@ export async function otherNames(client: ApiClient, project: Project): Promise<s
     return (await deployedTasksOf(client, name)).every(({ service }) => !service || project.allServices.has(service));
   };
   try {
-    if (own.length === 0 || (await hasDataAs(project.name))) return [];
+    if (own.length === 0 || (await projectVolumes(client, project.name)).length > 0) return [];
     // The services may have been grouped differently under the other name.
     const suffixes = [
       ...serviceMounts(project).flatMap(({ name }) => [`-${name}`, `-${name}.volumes`]),
@@ -58,34 +73,12 @@ export async function otherNames(client: ApiClient, project: Project): Promise<s
       .filter((task) => task.endsWith(NAMED_OWNER_SUFFIX))
       .flatMap((task) => [...task.matchAll(/-/g)].map(({ index }) => task.slice(0, index)));
     const names = [...new Set([...similar, ...withGroup])].slice(0, MAX_CANDIDATES);
-    const matches = await Promise.all(names.map((name) => (similar.includes(name) ? hasDataAs : isSameAs)(name)));
+    const isMatch = async (name: string): Promise<boolean> =>
+      (await (similar.includes(name) ? hasDataAs : isSameAs)(name)) &&
+      (await isFormerName(client, project, name, isInGit));
+    const matches = await Promise.all(names.map(isMatch));
     return names.filter((_, i) => matches[i]);
   } catch (error) {
     return ignoreUnavailable(error) ?? [];
   }
-}
-
-/** Warns of the data that a renamed volume or service leaves behind. `plan` must cover the whole project. */
-export async function renameWarnings(
-  client: ApiClient,
-  plan: MountPlan,
-  steps: DeployView['steps'],
-): Promise<string[]> {
-  const isCreating = steps.some(({ action }) => action === 'create');
-  const changed = steps.filter(({ action, fields }) => (action === 'remove' ? isCreating : fields.includes('volumes')));
-  const sets = changed.length === 0 ? [] : ((await listVolumes(client).catch(ignoreUnavailable)) ?? []);
-  return sets.flatMap(({ id, task, backups, volumes }) => {
-    const step = changed.find((one) => one.task === task);
-    if (step === undefined || backups === 0) return [];
-    const isLeft = (name: string, path: string): boolean =>
-      name === imageVolumeAt(path).name
-        ? step.action === 'remove'
-        : !plan.holdings.some(({ volume }) => volume === name);
-    return volumes
-      .filter(({ name, path }) => isLeft(name, path) && !isBindVolume(plan.project, name))
-      .map(
-        ({ path }) =>
-          `the data of ${id} at ${path} is no longer mounted, so a renamed service or volume starts empty; see task-org backup ls ${id}`,
-      );
-  });
 }

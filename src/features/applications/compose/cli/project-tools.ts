@@ -7,7 +7,7 @@ export { taskNameOf } from '../translate/names.ts';
 export { sortMounts } from '../translate/mounts.ts';
 export { fetchAdoption } from './adoption.ts';
 export { provideImages } from './images-for-up.ts';
-export { withImportedBinds } from './import-binds.ts';
+export { withStoredVolumes } from './identity.ts';
 export { planLiveBinds } from './live-binds.ts';
 export { fetchProject, loadOptions, localOptions, stackRoute, unlessInvalid } from './project.ts';
 export { checkIngressPorts } from './published-ports.ts';

@@ -1,11 +1,12 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
-import { TaskOrgError } from '#model/errors.ts';
+import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { isReproducible } from '#model/task-mounts.ts';
 import { print } from '#terminal/output.ts';
 import { deliverMounts } from '#features/data/project-volumes/client.ts';
 import { type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { RunRequest, RunView } from '../run-schemas.ts';
+import type { DeployView } from '../schemas.ts';
 import { taskNameOf } from '../translate/names.ts';
 import { projectValues } from '../translate/values.ts';
 import { planBinds } from './bind-plan.ts';
@@ -14,6 +15,8 @@ import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import { oneOffDocument, overrideService, type RunFlags } from './run-document.ts';
 import { attachToRun, untilStarted } from './run-session.ts';
+import { findExistingData } from './up-engine.ts';
+import { confirmUp } from './up-flags.ts';
 import { type Prepared, prepare, readBytes } from './up-prepare.ts';
 import { up } from './up.ts';
 import { printAllWarnings } from './up-plan.ts';
@@ -73,6 +76,7 @@ export async function run(
     ({ task, isData }) => !isData && task === taskNameOf(project.name, service),
   );
   const holdings = [...copies, ...(usesHolder ? (holder?.holdings ?? []) : [])];
+  if (usesHolder) await settleData(client, { ...own, draft: { ...own.draft, holdings } }, options, flags);
   const binds = await planBinds(client, { ...own.wholePlan, holdings });
   await whileNoMaster(() => deliverMounts(client, binds.delivered));
   await binds.record();
@@ -85,6 +89,27 @@ export async function run(
   if (state === 'ended' && exitCode === undefined)
     throw new TaskOrgError('runtime_failed', `${name} did not start: ${message}`);
   print(name);
+}
+
+/** Makes the choice that `up` would make. Otherwise the command could create empty data, which `up` would then use. */
+async function settleData(
+  client: ApiClient,
+  { project, draft, request }: Prepared,
+  options: LoadOptions,
+  flags: RunFlags,
+): Promise<void> {
+  const plan = await whileNoMaster(() =>
+    client.json<DeployView>('PUT', stackRoute(project.name), { ...request, dryRun: true }),
+  ).catch((error: unknown) => {
+    // A deployment has obstacles that a one-off task does not have, such as another one on the same volumes.
+    if (!hasCode(error, 'refused', 'name_in_use')) throw error;
+  });
+  if (plan === undefined) return;
+  if (plan.blocked) throw new TaskOrgError('refused', plan.blocked);
+  const deployment = { project, draft, plan, imports: [], withheld: [], isNamed: Boolean(options.name) };
+  const existing = await findExistingData(client, deployment, flags);
+  if (existing.leavesData) await confirmUp('Run without that data?', flags);
+  await existing.importVolumes();
 }
 
 /** The task of `plan` that has all data volumes of the one-off task, with what its deployment needs. */

@@ -28,26 +28,35 @@ interface Deployment {
   readonly project: Project;
   readonly draft: StackDraft;
   readonly imports: readonly BindImport[];
-  readonly steps: DeployView['steps'];
+  readonly plan: Pick<DeployView, 'steps' | 'leftData' | 'importable'>;
+  /** The command names the project with `-p`, as for a second instance. */
+  readonly isNamed: boolean;
   /** The relative binds that are not delivered. */
   readonly withheld: readonly string[];
 }
 
-/** Prints warnings and, except in a plain dry run, throws if data cannot be copied. Only `importVolumes` changes anything. */
+/**
+ * Prints warnings and, except in a plain dry run, throws if data cannot be copied. `leavesData` is true if a service would start
+ * without some data, which needs the owner's consent. Only `importVolumes` changes anything.
+ */
 export async function findExistingData(
   client: ApiClient,
-  { project, draft, imports, steps, withheld }: Deployment,
+  { project, draft, imports, plan, withheld, isNamed }: Deployment,
   flags: UpFlags,
 ) {
   const isRequired = flags.importVolumes === true;
-  const isCreating = steps.some(({ action }) => action === 'create');
+  const isCreating = plan.steps.some(({ action }) => action === 'create');
   const paths = imports.map(({ path }) => path);
   const engine = await whileNoMaster(() => inspectEngine(client, project.name, draft, { isRequired, paths }));
   const names = isCreating ? await warnOfOtherNames(client, project) : [];
   // The lookups above treat an unreachable peer as one without data, which is safe only in a dry run.
   if (isStrict(flags) && client.failure !== undefined) throw client.failure;
+  // Docker would mount these. After an adoption, its files are older than the data that the stack has had.
+  const importable = client.isLocal && project.choices === undefined ? (plan.importable ?? []) : [];
+  const isWanted = ({ name, content }: FoundVolume): boolean =>
+    isRequired || (importable.includes(name) && content === 'files');
   const volumes = (engine?.volumes ?? []).filter(
-    (one) => isRequired && one.use?.isBackedUp && hasImportRoute(one) && (flags.replaceVolumes || !one.use.hasData),
+    (one) => isWanted(one) && one.use?.isBackedUp && hasImportRoute(one) && (flags.replaceVolumes || !one.use.hasData),
   );
   const isMovingIn = isRequired || Boolean(engine?.containers.length);
   const skipped = isMovingIn ? (engine?.volumes ?? []).filter((one) => !volumes.includes(one)) : [];
@@ -59,6 +68,13 @@ export async function findExistingData(
     project.choices !== undefined &&
     !isRequired &&
     !engine?.containers.some(({ isRunning, restart }) => isRunning || restart === 'always');
+  const leftData = [
+    ...(plan.leftData ?? []).flatMap(({ message, dockerVolume }) =>
+      volumes.some(({ name }) => name === dockerVolume) ? [] : message,
+    ),
+    ...(isCreating && !isRequired && !isRetired ? await describeNewerVolumes(engine?.volumes ?? []) : []),
+  ];
+  printAllWarnings(leftData);
   printAllWarnings(named === undefined || isRetired ? [] : engineWarnings(named, volumes, isRequired, isCreating));
   for (const { dockerName, task } of isRequired ? draft.holdings : [])
     if (dockerName && !engine?.volumes.some(({ name }) => name === dockerName))
@@ -76,6 +92,7 @@ export async function findExistingData(
   }
   return {
     view: { engine: engine ?? null, otherNames: names },
+    leavesData: leftData.length > 0 || (names.length > 0 && !isNamed),
     importVolumes: async (): Promise<void> => noteUndo(await importVolumes(client, volumes, note)),
   };
 }
@@ -84,7 +101,7 @@ export async function warnOfOtherNames(client: ApiClient, project: Project): Pro
   const names = await whileNoMaster(() => otherNames(client, project));
   for (const name of names)
     printAllWarnings([
-      `${project.name} starts without the data that the cluster has of this project under the name ${name}; to use that: task-org compose -p ${name} up`,
+      `${project.name} would start without the data that the cluster has of this project under the name ${name}; to use that: task-org compose -p ${name} up, or set name: ${name} in the Compose file`,
     ]);
   return names;
 }
@@ -94,6 +111,17 @@ async function hasUnimportedData({ use, content, directory }: FoundVolume): Prom
   if (!use?.hasData || !use.isBackedUp || use.importedAt === undefined || content !== 'files') return undefined;
   // A running container may remove files meanwhile.
   return await hasChangedSince(Buffer.from(directory), use.importedAt).catch(() => undefined);
+}
+
+/** The project has run under Docker again since its volumes were imported. */
+async function describeNewerVolumes(volumes: readonly FoundVolume[]): Promise<string[]> {
+  const lines: string[] = [];
+  for (const one of volumes)
+    if (one.use?.importedAt && (await hasUnimportedData(one)))
+      lines.push(
+        `${label(one)} has changed since its import, and ${one.use.task} would start on the cluster's copy; to use Docker's, add --replace-volumes`,
+      );
+  return lines;
 }
 
 /** An import must not start the services on some of Docker's data and some of the cluster's. */

@@ -11,9 +11,8 @@ import type { UpFlags } from './up-flags.ts';
 import { preferringView, socketWarnings } from '#model/task-socket-view.ts';
 import { withShareVerdicts } from '../translate/shares.ts';
 
-/** `abandoned`: the data that this deployment would leave behind. `allowLists`: absent if they cannot be read. */
+/** `allowLists`: absent if they cannot be read. */
 export type Preview = DeployView & {
-  readonly abandoned?: string;
   readonly allowLists?: AllowNeeds | undefined;
   readonly binds?: readonly object[];
 };
@@ -58,7 +57,7 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
 export function printPlan(plan: Preview, draft: StackDraft, images: ImagePlan, flags: UpFlags): void {
   const mounts = withShareVerdicts(draft.mounts, plan);
   const allow = [...new Set(draft.tasks.flatMap(({ spec }) => requiredGrants(preferringView(spec))))];
-  printAllWarnings(plan.warnings.concat(plan.abandoned ?? []));
+  printAllWarnings(plan.warnings);
   const refusal = plan.blocked === undefined ? [] : [`up would refuse this plan: ${plan.blocked}`];
   if (flags.format === 'json') {
     print(JSON.stringify({ ...plan, mounts, builds: images.builds, pulls: [...images.pulls.keys()], allow }));

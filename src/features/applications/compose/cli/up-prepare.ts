@@ -10,7 +10,7 @@ import {
   prepareMounts,
   ignoreUnavailable,
 } from '#features/data/project-volumes/client.ts';
-import type { DeployedTask } from '#features/data/project-volumes/document.ts';
+import { type DeployedTask, namedVolumesOf } from '#features/data/project-volumes/document.ts';
 import type { DockerNetworksView } from '#features/network/service-network/schemas.ts';
 import { isKeepable, type ProjectView, TOO_LARGE } from '../files-schemas.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
@@ -25,7 +25,8 @@ import { setProjectReplication } from '../translate/replication.ts';
 import { expectImageNames, serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
-import { expectBackedUp, expectOriginalsUnchanged, planImports, withImportedBinds } from './import-binds.ts';
+import { folderId, withStoredVolumes } from './identity.ts';
+import { expectBackedUp, expectOriginalsUnchanged, planImports } from './import-binds.ts';
 import { captureProject, fetchRevisions } from './kept-files.ts';
 import { expectDataKept } from './kind-changes.ts';
 import { stackRoute } from './project.ts';
@@ -110,7 +111,7 @@ export async function prepare(
   const { stored, kept } = options;
   const replication = flags.replication ?? kept?.replication;
   setProjectReplication(loaded, replication);
-  const current = await withImportedBinds(client, chosen);
+  const current = await withStoredVolumes(client, chosen);
   if (flags.importBinds && isStrict(flags)) await expectOriginalsUnchanged(client, current);
   if (!adopting && !stored) await expectDataKept(client, current, flags, options.bindSources === undefined);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);
@@ -140,11 +141,14 @@ export async function prepare(
   const values = new Map<string, Uint8Array | string | undefined>();
   const read = (path: string) =>
     values.set(path, stored ? storedBytes(stored.project, path) : (options.readBytes ?? readBytes)(path)).get(path);
+  const isInFolder = client.isLocal && !stored && (adopting !== undefined || flags.mayImport === true);
+  const folder = isInFolder ? folderId(project.directory) : undefined;
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],
     values: projectValues({ ...project, services: selected.services }, read, isStrict(flags) ? 'error' : 'warn'),
     source: project.files.join(),
+    ...(project.knownVolumes && { volumes: namedVolumesOf(mountPlan), ...(folder && { folder }) }),
     ...(keep && { keep }),
     ...(project.choices && { hasAdoptionChoices: true }),
     ...(kept && { reuseBuilds: true }),

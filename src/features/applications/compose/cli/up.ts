@@ -4,7 +4,7 @@ import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { warnAndAsk } from '#terminal/history-loss.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { allowNeeds } from '#features/applications/host-access/client.ts';
-import { abandonedBinds, deliverMounts, projectVolumes } from '#features/data/project-volumes/client.ts';
+import { deliverMounts } from '#features/data/project-volumes/client.ts';
 import type { LoadOptions } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import { planBinds } from './bind-plan.ts';
@@ -13,7 +13,6 @@ import { describeImports, importAndDeploy } from './import-binds.ts';
 import { editCheck } from './kept-files.ts';
 import { planLiveBinds } from './live-binds.ts';
 import { guardOtherStack } from './other-file.ts';
-import { renameWarnings } from './other-names.ts';
 import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import { attach } from './up-attach.ts';
@@ -56,29 +55,23 @@ export async function up(
   const tasks = request.tasks.map(binds.withKeptSeeds);
   const route = `${stackRoute(project.name)}?id=${randomBytes(16).toString('base64url')}`;
   let followTags: string[] | undefined;
+  let mayLeaveData: true | undefined;
   const send = (dryRun: boolean, replacement?: string): Promise<DeployView> => {
     const kept = dryRun ? undefined : request.project && { ...request.project, edit };
     return whileNoMaster(() =>
-      client.json('PUT', route, { ...request, project: kept, tasks, dryRun, replacement, followTags }),
+      client.json('PUT', route, { ...request, project: kept, tasks, dryRun, replacement, followTags, mayLeaveData }),
     );
   };
-  const preview = async (): Promise<Preview> => {
-    const plan = await withUploadSpace(await send(true), mountPlan, imports, (uploads) =>
+  const preview = async (): Promise<Preview> =>
+    withUploadSpace(await send(true), mountPlan, imports, (uploads) =>
       client.json('PUT', route, { ...request, project: undefined, tasks, dryRun: true, uploads }),
     );
-    const mayAbandon =
-      !flags.yes &&
-      plan.steps.some(({ action }) => action !== 'unchanged') &&
-      mountPlan.holdings.some(({ path, isData }) => path && isData);
-    const abandoned =
-      mayAbandon && abandonedBinds(wholePlan, await whileNoMaster(() => projectVolumes(client, project.name)));
-    printWarnings(await whileNoMaster(() => renameWarnings(client, wholePlan, plan.steps)));
-    return { ...plan, ...(abandoned && { abandoned }) };
-  };
+  const findData = (plan: Preview) =>
+    findExistingData(client, { project, draft, imports, plan, withheld, isNamed: Boolean(options.name) }, flags);
   const ownSteps = ({ steps }: Preview): Preview['steps'] =>
     steps.filter(({ task }) => draft.tasks.some(({ spec }) => spec.name === task));
-  const expectDeployable = async (plan: Preview): Promise<void> => {
-    if (plan.abandoned) await confirmUp('Deploy without that data?', flags);
+  const expectDeployable = async (plan: Preview, leavesData: boolean): Promise<void> => {
+    if (leavesData) await confirmUp('Deploy without that data?', flags);
     const own = ownSteps(plan);
     const { builds, unavailable } = planImages(project, own, flags);
     expectAvailable(project, unavailable);
@@ -102,7 +95,7 @@ export async function up(
       flags.check ? Promise.reject(error) : offlinePlan(error, project, draft),
     );
     printNotices(project, draft, plan.steps);
-    const { view } = await findExistingData(client, { project, draft, imports, steps: plan.steps, withheld }, flags);
+    const { view, leavesData } = await findData(plan);
     // A dry run works without a peer, with an earlier release, and with a limited token.
     const allowLists = await allowNeeds(client, draft.tasks).catch(() => undefined);
     printPlan(
@@ -117,7 +110,7 @@ export async function up(
     pointToUpdate(plan);
     if (!flags.check) return;
     if (plan.blocked) throw new TaskOrgError('refused', 'up would refuse this plan');
-    return expectDeployable(plan);
+    return expectDeployable(plan, leavesData);
   }
   // A refusal should come before minutes of building and uploading.
   const plan = await preview().catch(async (error: unknown) => {
@@ -130,10 +123,11 @@ export async function up(
     throw error;
   });
   if (plan.blocked) throw new TaskOrgError('refused', plan.blocked);
-  const existing = await findExistingData(client, { project, draft, imports, steps: plan.steps, withheld }, flags);
-  if (plan.abandoned) printWarnings([plan.abandoned]);
+  const existing = await findData(plan);
   await warnAndAsk(plan.endsHistory ?? [], 'Deploy, and give up that history?', flags.yes);
-  await expectDeployable(plan);
+  await expectDeployable(plan, existing.leavesData);
+  // The findings were agreed to, or the import settles them. A peer of an earlier release has none.
+  if (plan.leftData !== undefined) mayLeaveData = true;
   printSpace(plan);
   pointToUpdate(plan);
   const own = ownSteps(plan);

@@ -2,6 +2,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import type { AdoptionChoices } from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { SourceScalar } from '#model/schema-coerce.ts';
+import type { KnownVolumes } from '#features/data/project-volumes/document.ts';
 import type { ProjectSettings, ProjectView } from '../files-schemas.ts';
 import { Diagnostics } from './diagnostics.ts';
 import type { ComposeFile, Service } from './file-schema.ts';
@@ -67,6 +68,8 @@ export interface Project {
   readonly hostPaths: ReadonlyMap<string, string>;
   /** Host paths that are volumes in the cluster. The loader does not know them. */
   readonly importedBinds?: readonly string[];
+  /** The named volumes that the cluster has of this project. The loader does not know them. */
+  readonly knownVolumes?: KnownVolumes;
   /** Of an adopted project. The loader does not know them either. */
   readonly choices?: AdoptionChoices;
   readonly diagnostics: Diagnostics;

@@ -5,7 +5,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, expectOk } from '#services/api/context.ts';
 import { newestSeed } from '#features/data/project-volumes/core.ts';
-import { deployedTasks, storedVolumes } from '#features/data/project-volumes/document.ts';
+import { deployedTasks, namedVolumesOf, storedVolumes } from '#features/data/project-volumes/document.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importedPaths } from '../core/bind-imports.ts';
 import { presentRevision, REVISIONS_VERSION, type RevisionRecord } from '../core/revisions.ts';
@@ -17,6 +17,7 @@ import { withShareVerdicts } from '../translate/shares.ts';
 import type { composeReaders } from '../worker.ts';
 import { deploy, type Handover } from './deploy.ts';
 import { resolveSpecs } from './specs.ts';
+import { knownVolumes } from './stack-data.ts';
 import { type Author, deployedFacts, findStored, type StoredRevision, seedsOf } from './stored-files.ts';
 
 // Deploys Compose files that come without a folder.
@@ -147,7 +148,7 @@ async function readStored(
     name,
     stored,
     seeds,
-    presentBinds: findStored(api, name)?.project.binds ?? {},
+    knownVolumes: await knownVolumes(api, name),
     removeOrphans,
     deployed: deployedTasks(tasks),
     choices: adoptions.get(state, name)?.choices,
@@ -190,7 +191,16 @@ async function deployStored(
   if (basis.basis !== undefined && !clusterSupports(state, REVISIONS_VERSION))
     warnings.push('the files are kept only once all machines are upgraded');
   const documents = stack.tasks.map(({ document }) => document);
-  const request = { ...options, tasks: documents, services, values, project, hasAdoptionChoices: true, handover };
+  const request = {
+    ...options,
+    tasks: documents,
+    services,
+    values,
+    project,
+    volumes: namedVolumesOf(translated),
+    hasAdoptionChoices: true,
+    handover,
+  };
   const before = presentRevision(state, name);
   const result = await deploy(api, name, { ...request, revision: { author, ...basis } }, volumes, async () => {
     for (const seed of emptySeeds) await volumes.storeEmptySeed(seed, signal);

@@ -44,6 +44,7 @@ import { joinProblem } from './joined-container.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
 import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
+import { checkStackData, knownVolumes } from './stack-data.ts';
 import { planRevision, type RevisionRequest } from './stored-files.ts';
 import { trashedDataWarnings } from './trashed-data.ts';
 import { socketWarnings } from '#model/task-socket-view.ts';
@@ -139,7 +140,8 @@ export async function deploy(
       hint: 'deploy that part of the edit by itself with task-org up',
     });
   for (const { action, spec } of plan.steps) if (action === 'create') expectNoForeignData(peer.state(), name, spec);
-  warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
+  const { leftData, importable, blocked: shared } = await checkStackData(api, volumes, name, plan.steps, request);
+  if (leftData.length === 0) warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
   warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
   const endsHistory = lostWithSpecs(peer.state(), specs, api.clock.wall());
@@ -153,10 +155,11 @@ export async function deploy(
   warnings.push(...outdated, ...deferred, ...sharing.warnings, ...hostPaths.warnings);
   const created = plan.steps.flatMap(({ action, spec }) => (action === 'create' ? [spec] : []));
   warnings.push(...(await api.views.creationWarnings(created)));
-  const blocked = notAllowed ?? hostPaths.blocked;
+  const blocked = notAllowed ?? shared ?? hostPaths.blocked;
   const reported = withConsequences(peer.state(), plan.steps, keepStopped);
   const changed = !request.dryRun && reported.some(({ action }) => action !== 'unchanged');
-  const revision = planRevision(api, name, specs, request.project, request.revision);
+  const named = request.project && { ...(await knownVolumes(api, name)), ...request.volumes };
+  const revision = planRevision(api, name, specs, { ...request, volumes: named }, request.revision);
   if (changed || (revision.isNew && !request.dryRun)) {
     if (changed) await prepare?.();
     for (const command of revision.staging) await commitAndApply(api, `stack ${name}`, command);
@@ -207,6 +210,8 @@ export async function deploy(
     ...(endsHistory.length > 0 && { endsHistory }),
     ...needs,
     ...(blocked && { blocked }),
+    ...(request.dryRun && leftData.length > 0 && { leftData }),
+    ...(request.dryRun && importable?.length && { importable }),
     ...(request.dryRun && irreversible && { irreversible }),
     ...(shares.length > 0 && { shares }),
     ...(space.length > 0 && { space }),

@@ -2,16 +2,28 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { definitionVersion } from '#core/state/definition-version.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { TaskOrgError } from '#model/errors.ts';
+import { nodeId } from '#model/ids.ts';
 import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { whileWaited } from '#services/api/streaming.ts';
+import { nodeName } from '#services/api/views.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importRevision, presentRevision, REVISIONS_VERSION, RevisionRecord, revisionsOf } from '../core/revisions.ts';
-import { DeployFiles, ProjectView, RevisionList, StackFiles, StoredProject } from '../files-schemas.ts';
+import {
+  DeployFiles,
+  IDENTITY_VERSION,
+  ProjectView,
+  RevisionList,
+  StackFiles,
+  StackIdentity,
+  StoredProject,
+} from '../files-schemas.ts';
 import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { ComposeText, FilesDeployed, StackParams as params } from '../schemas.ts';
 import { deployFiles, deployText, type FilesContext, noFiles } from './deploy-files.ts';
+import { knownVolumes, unprotectedVolumes } from './stack-data.ts';
 import { type Author, authorOf, findStored, type StoredRevision, seedsOf, stageProject } from './stored-files.ts';
 
 const querystring = fields({
@@ -48,6 +60,26 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
     async ({ params: { name } }) => {
       await api.driver.readCurrent();
       return listRevisions(api, name);
+    },
+  );
+  app.get(
+    '/stacks/:name/identity',
+    route('operator', "A stack's named volumes, and the folders that it was deployed from", StackIdentity, { params }),
+    async ({ params: { name } }) => {
+      const { peer } = api.driver;
+      await api.driver.readCurrent();
+      if (!clusterSupports(peer.state(), IDENTITY_VERSION))
+        throw new TaskOrgError('not_found', 'the identity of a stack is kept once all machines are upgraded');
+      const folders = Object.entries(findStored(api, name)?.project.deployed?.folders ?? {});
+      return {
+        volumes: await knownVolumes(api, name),
+        unprotected: [...new Set(unprotectedVolumes(api, name).map(({ volume }) => volume))],
+        folders: folders.map(([node, id]) => ({
+          machine: nodeName(peer, nodeId(node)),
+          id,
+          isHere: node === peer.self,
+        })),
+      };
     },
   );
   app.get(

@@ -45,12 +45,15 @@ const NamedData = Closed({
 });
 export type NamedData = Static<typeof NamedData>;
 
-export const DownRequest = Closed({ ...NamedData.properties, timeout });
+const unprotected = Flag('also delete volumes without backups, for good');
+
+export const DownRequest = Closed({ ...NamedData.properties, timeout, unprotected });
 
 export const StackRemoval = Type.Object({
   ...StackChange.properties,
   trash: Type.Optional(Type.Array(TrashRef)),
   kept: Type.Optional(Type.Array(Type.String(), { description: 'the data that stays because it was not named' })),
+  isIncomplete: Flag('some data that was to be deleted stays; the warnings say why'),
 });
 export type StackRemoval = Static<typeof StackRemoval>;
 

@@ -8,7 +8,9 @@ import { toTaskOrgError } from '#model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { isReproducible, ownDataVolumes } from '#model/task-mounts.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
+import { isHostPath } from './left-data.ts';
 import type { DeletedSet } from '../core/removal.ts';
+import type { ServiceData } from '../files-schemas.ts';
 import { dataOwnersOf, stackTasks } from '../model.ts';
 import type { NamedData } from './lifecycle-schemas.ts';
 
@@ -20,6 +22,7 @@ export interface Selection {
   readonly deleted: readonly DeletedSet[];
   /** Volumes, or tasks whose data is in anonymous volumes. */
   readonly kept: readonly string[];
+  /** One for each task whose data was to be deleted, and stays. */
   readonly warnings: readonly string[];
 }
 
@@ -52,13 +55,27 @@ function setsOf(state: ClusterState, stack: string): DataSetId[] {
   ];
 }
 
-/** The stack's tasks have stopped. `unsaved` are the tasks whose last writes may be in no backup. Records nothing. */
+interface Removal extends NamedData {
+  readonly stack: string;
+  /** The tasks whose last writes may be in no backup. */
+  readonly unsaved: readonly string[];
+  /** Also those that are down. */
+  readonly services: readonly ServiceData[];
+}
+
+/** The stack's tasks have stopped. Records nothing. */
 export async function selectNamedData(
   state: ClusterState,
   transfers: Pick<VolumeTransfers, 'partsIn' | 'stageSelection'>,
-  { stack, unsaved, ...named }: NamedData & { readonly stack: string; readonly unsaved: readonly string[] },
+  { stack, unsaved, services, ...named }: Removal,
 ): Promise<Selection | 'all'> {
-  const [deleted, kept, warnings]: [DeletedSet[], string[], string[]] = [[], [], []];
+  const volumesOf = (some: readonly ServiceData[]): string[] =>
+    some.flatMap(({ mounts }) => mounts.map(({ volume }) => volume)).filter((volume) => !isHostPath(volume));
+  const deleted: DeletedSet[] = [];
+  const warnings: string[] = [];
+  const kept = volumesOf(services.filter(({ isUnprotected }) => isUnprotected)).filter(
+    (volume) => !named.volumes.includes(volume),
+  );
   for (const set of setsOf(state, stack)) {
     const { taskName } = partsOfDataSet(set);
     const spec = taskNamed(state, taskName)?.spec;
@@ -73,7 +90,9 @@ export async function selectNamedData(
       kept.push(`the data of ${taskName}`);
       continue;
     }
-    const declared = spec === undefined ? [] : ownDataVolumes(spec).map(({ name }) => `volume/${name}`);
+    // A replicated volume may be in no backup.
+    const former = backup === undefined ? volumesOf(services.filter(({ holder }) => holder === taskName)) : [];
+    const declared = (spec ? ownDataVolumes(spec).map(({ name }) => name) : former).map((name) => `volume/${name}`);
     const copied = spec?.volumes.filter(isReproducible).map(({ name }) => `volume/${name}`) ?? [];
     const parts = [...new Set([...stored, ...declared])].filter((part) => !copied.includes(part));
     const users = [taskName, ...membersOf(state, taskName).map((member) => member.spec.name)];

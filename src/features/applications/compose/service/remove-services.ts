@@ -41,7 +41,7 @@ export async function removeServices(
     if (entry) trash.push(entry);
     if (shares[i] === 'some')
       warnings.push(
-        `the anonymous volumes of ${task.spec.service} stay, because other data or replicas may share their backups; down -v deletes all`,
+        `the anonymous volumes of ${task.spec.service} stay, because other data or replicas may share their backups; down -v deletes them`,
       );
   }
   const id = Buffer.from(api.random.bytes(16)).toString('base64url');

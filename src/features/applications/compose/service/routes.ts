@@ -17,9 +17,8 @@ import { deploy } from './deploy.ts';
 import { filesRoutes } from './files-routes.ts';
 import { DownRequest, StackRemoval, timeout } from './lifecycle-schemas.ts';
 import { findStack } from './lifecycle.ts';
-import { selectNamedData } from './named-data.ts';
 import { authorOf } from './stored-files.ts';
-import { type SelectData, takeDown } from './take-down.ts';
+import { takeDown, takeDownWithData } from './take-down.ts';
 import { viewStack } from './views.ts';
 
 export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
@@ -32,12 +31,14 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   filesRoutes(app, api, volumes);
   const querystring = fields({
     volumes: flag('also delete its data and backups, which go to the trash'),
+    unprotected: flag('with volumes: also delete those without backups, for good'),
     timeout,
   });
   app.delete(
     '/stacks/:name',
     route('operator', 'Stop and remove a stack; its data stays', StackRemoval, { params, querystring }),
-    (request) => takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout),
+    ({ params: { name }, query }) =>
+      query.volumes ? takeDownWithData(api, volumes, name, query) : takeDown(api, name, false, query.timeout),
   );
   app.post(
     '/stacks/:name/down',
@@ -45,11 +46,7 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       params,
       body: DownRequest,
     }),
-    ({ params: { name: stack }, body }) => {
-      const select: SelectData = (unsaved) =>
-        selectNamedData(api.driver.peer.state(), volumes, { ...body, stack, unsaved });
-      return takeDown(api, stack, select, body.timeout);
-    },
+    ({ params: { name }, body }) => takeDownWithData(api, volumes, name, { ...body, named: body }),
   );
 }
 

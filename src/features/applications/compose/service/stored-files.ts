@@ -9,7 +9,8 @@ import { LIMITS } from '#model/limits.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, metaOf } from '#services/api/context.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
-import { isLiveSeed } from '#features/data/project-volumes/document.ts';
+import { isLiveSeed, type KnownVolumes } from '#features/data/project-volumes/document.ts';
+import { serviceDataOf } from './left-data.ts';
 import {
   fileParts,
   presentRevision,
@@ -18,8 +19,9 @@ import {
   revisionsOf,
   stageFiles,
 } from '../core/revisions.ts';
-import { isKeepable, type StoredProject, TOO_LARGE } from '../files-schemas.ts';
+import { IDENTITY_VERSION, isKeepable, type StoredProject, TOO_LARGE } from '../files-schemas.ts';
 import { type FilesRef, type RevisionStep, stackTasks } from '../model.ts';
+import type { DeployRequest } from '../schemas.ts';
 import { isFromGit } from '../stored-project.ts';
 import { openProject, sealProject } from '../sealed-project.ts';
 
@@ -86,12 +88,42 @@ export interface RevisionRequest extends Pick<RevisionStep, 'basis'> {
   readonly isPartial?: boolean | undefined;
 }
 
+interface Deployment extends Pick<DeployRequest, 'project' | 'services' | 'folder'> {
+  /** Also those of earlier deployments. */
+  readonly volumes: KnownVolumes | undefined;
+}
+
+/** What later deployments need to recognise the stack's data and its folder, also after `down`. */
+function identityFacts(
+  self: string,
+  specs: readonly TaskSpec[],
+  { volumes = {}, services = [], folder, isPartial }: Deployment & Pick<RevisionRequest, 'isPartial'>,
+  earlier: StoredProject['deployed'],
+): Pick<NonNullable<StoredProject['deployed']>, 'volumes' | 'services' | 'folders'> {
+  const present = serviceDataOf(specs);
+  const down = (earlier?.services ?? []).filter(
+    ({ service }) => (isPartial || services.includes(service)) && !present.some((one) => one.service === service),
+  );
+  return {
+    volumes,
+    services: [...present, ...down].sort((a, b) => (a.service < b.service ? -1 : 1)),
+    folders: { ...earlier?.folders, ...(folder !== undefined && { [self]: folder }) },
+  };
+}
+
+/** A CI job that deploys from a new folder each time must add no revision. */
+const withoutFolder = ({ deployed, ...project }: StoredProject): object => ({
+  ...project,
+  directory: '',
+  deployed: { ...deployed, folders: Object.keys(deployed?.folders ?? {}).sort() },
+});
+
 /** Plans the revision for a deployment. `isNew` is true if the files differ from those of the present revision. */
 export function planRevision(
   api: ApiContext,
   name: string,
   specs: readonly TaskSpec[],
-  given: StoredProject | undefined,
+  { project: given, ...deployment }: Deployment,
   request: RevisionRequest | undefined,
 ): { step?: RevisionStep; staging: Command[]; isNew: boolean } {
   const state = api.driver.peer.state();
@@ -111,9 +143,12 @@ export function planRevision(
     !isEdited || (isFromGit(author.by) && earlier !== undefined && !isFromGit(earlier.by) && !earlier.folder);
   const own = keepsEdit ? earlier : { revision: present + 1, at: api.clock.wall(), by: author.by };
   const edit = author.origin === 'cli' ? given.edit : own;
-  const project = { ...given, deployed: deployedFacts([...others, ...specs]), ...(edit && { edit }) };
-  // The directory is ignored, so that a CI job that deploys from a new folder each time adds no revision.
-  if (last?.files && sameValue({ ...project, directory: '' }, { ...last.project, directory: '' }))
+  const all = [...others, ...specs];
+  const identity =
+    clusterSupports(state, IDENTITY_VERSION) &&
+    identityFacts(api.driver.peer.self, all, { ...deployment, isPartial }, last?.project.deployed);
+  const project = { ...given, deployed: { ...deployedFacts(all), ...identity }, ...(edit && { edit }) };
+  if (last?.files && sameValue(withoutFolder(project), withoutFolder(last.project)))
     return { step: { ...step, files: last.files }, staging: [], isNew: last.revision !== present };
   const { files, staging } = stageProject(api, name, project);
   return { step: { ...step, files }, staging, isNew: true };

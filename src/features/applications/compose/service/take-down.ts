@@ -2,22 +2,25 @@ import { adoptionPhase } from '#core/state/adoptions.ts';
 import { trashContents } from '#core/state/trash.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
+import { shortList } from '#model/short-list.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { type ApiContext, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
 import { stopInOrder } from '#services/api/stop-task.ts';
 import { seedPrefix } from '#features/data/project-volumes/document.ts';
+import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { removeStack } from '../core/removal.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { stackTasks } from '../model.ts';
 import { joinerWarnings } from './joined-container.ts';
 import { expectOrders, orderStop } from './lifecycle.ts';
-import type { StackRemoval } from './lifecycle-schemas.ts';
-import type { Selection } from './named-data.ts';
+import type { NamedData, StackRemoval } from './lifecycle-schemas.ts';
+import { type Selection, selectNamedData } from './named-data.ts';
+import { servicesOf, unprotectedVolumes } from './stack-data.ts';
 
 /** Chooses the data to delete once the tasks have stopped. `unsaved` are the tasks whose last writes may be in no backup. */
-export type SelectData = (unsaved: readonly string[]) => Promise<Selection | 'all'>;
+type SelectData = (unsaved: readonly string[]) => Promise<Selection | 'all'>;
 
 function lastEntryOf({ driver }: ApiContext, stack: string): TrashRef | undefined {
   const last = trashContents(driver.peer.state()).findLast(({ kind, name }) => kind === 'stack' && name === stack);
@@ -72,5 +75,34 @@ export async function takeDown(
     ...(warnings.length > 0 && { warnings }),
     ...(entry && { trash: [entry] }),
     ...(some && { kept: [...some.kept] }),
+    ...(some?.warnings.length && { isIncomplete: true }),
   };
+}
+
+interface Deletion {
+  /** Undefined stands for all of the stack's data. */
+  readonly named?: NamedData;
+  readonly timeout?: number | undefined;
+  /** Consent to delete the volumes that the trash cannot take. */
+  readonly unprotected?: boolean | undefined;
+}
+
+/** `down -v`. */
+export async function takeDownWithData(
+  api: ApiContext,
+  volumes: VolumeTransfers,
+  stack: string,
+  { named, timeout, unprotected }: Deletion,
+): Promise<StackRemoval> {
+  const services = servicesOf(api, stack);
+  const local = unprotectedVolumes(api, stack).filter(({ volume }) => named?.volumes.includes(volume) ?? true);
+  const select: SelectData | undefined =
+    named && ((unsaved) => selectNamedData(api.driver.peer.state(), volumes, { ...named, stack, unsaved, services }));
+  const removal = await takeDown(api, stack, select ?? true, timeout);
+  if (local.length === 0) return removal;
+  const machines = unprotected ? await volumes.deleteLocal(local) : ['the machines that ran it'];
+  if (machines.length === 0) return removal;
+  const names = shortList([...new Set(local.map(({ volume }) => volume))], 10);
+  const warning = `the data of ${names} has no backups, so it is not in the trash; it may remain on ${machines.join(', ')}, where the next up would use it; see docker volume ls there`;
+  return { ...removal, warnings: [...(removal.warnings ?? []), warning], isIncomplete: true };
 }

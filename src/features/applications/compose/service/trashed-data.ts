@@ -3,6 +3,9 @@ import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import type { PlanStep } from '../core/plan.ts';
 
+export const isInTrash = (state: ClusterState, stack: string): boolean =>
+  trashContents(state).some(({ kind, name }) => kind === 'stack' && name === stack);
+
 /** Points to the newest entry of the trash that has data of a task which this deployment starts empty. */
 export function trashedDataWarnings(state: ClusterState, steps: readonly PlanStep[]): string[] {
   const empty = steps

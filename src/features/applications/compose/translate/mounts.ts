@@ -61,8 +61,9 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
     const importedFrom = type === 'bind' ? importOf(project, service, resolve(source)) : undefined;
     if (share !== undefined) sorted.shares.push(share);
     else if (type === 'volume') {
-      const dockerName = project.model.volumes?.[source]?.name;
-      sorted.mounts.push({ type, source, target, readOnly, subPath: options.volume?.subpath, dockerName });
+      const { name: dockerName, external } = project.model.volumes?.[source] ?? {};
+      const identity = { dockerName, ...(external && { isExternal: true }) };
+      sorted.mounts.push({ type, source, target, readOnly, subPath: options.volume?.subpath, ...identity });
     } else if (type === 'tmpfs') {
       const { size, mode } = options.tmpfs ?? {};
       const flags = [readOnly && 'ro', size && `size=${size}`, mode && `mode=${mode.toString(8)}`].filter(Boolean);

@@ -98,7 +98,7 @@ const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
   },
   volumes: {
     name: true,
-    external: warn('the project gets its own volume, which starts empty unless you use up --import-volumes'),
+    external: true,
     driver: refuse(STORAGE, 'local'),
     driver_opts: true,
   },

@@ -76,7 +76,7 @@ export async function compare({ source, known, deployed, choices, isUpgraded }: 
   const isEdited = deployed !== undefined && before !== undefined && presentAt(deployed.paths) !== deployed.stored;
   const earlier = unsetBefore(known.stack, before);
   const unset = [...project.diagnostics.unsetVariables.keys()].filter((name) => !earlier.includes(name));
-  const others = before === undefined ? await tools.otherNames(client, project) : [];
+  const others = before === undefined ? await tools.otherNames(client, project, true) : [];
   const isEncrypted = (name: string): boolean =>
     [...checkout.decrypted].some((path) => path.startsWith(resolve(files.directory, name)));
   const deliveries = edit.binds.view.map((bind) => {
@@ -119,7 +119,7 @@ export async function compare({ source, known, deployed, choices, isUpgraded }: 
     questions: [
       ...(unset.length > 0 ? [`neither git nor the cluster sets ${shortList(unset, NAMES_SHOWN)}`] : []),
       ...(plan.endsHistory?.length ? [ENDS_HISTORY] : []),
-      ...[...binds.questions, ...asked, ...edit.renamed, ...(edit.abandoned ? [edit.abandoned] : [])],
+      ...[...binds.questions, ...asked, ...edit.leftData],
     ].map(inRepository),
     withheld: deliveries.flatMap(({ isWithheld, lines }) =>
       isWithheld ? lines.join('; ').replace(/^warning: /, '') : [],

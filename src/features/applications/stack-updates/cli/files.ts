@@ -30,11 +30,10 @@ export async function updateFiles(
   const tools = await loadProjectTools();
   const options = await tools.loadOptions(compose);
   const edit = await tools.prepareEdit(client, options, flags);
-  const { project, plan, files, abandoned } = edit;
+  const { project, plan, files, leftData } = edit;
   await tools.guardOtherStack(client, project, flags);
   const checkEdit = files && tools.editCheck(client, project.name, options, files, flags);
-  for (const warning of [...project.diagnostics.warnings, ...edit.renamed, ...(abandoned ? [abandoned] : [])])
-    printWarnings([warning]);
+  for (const warning of [...project.diagnostics.warnings, ...leftData]) printWarnings([warning]);
   await checkEdit?.();
   const lost = files ? await tools.lostValues(client, project, files) : [];
   if (lost.length > 0)
@@ -55,7 +54,7 @@ export async function updateFiles(
   if (flags.dryRun) return plan;
   await warnAndAsk(plan.endsHistory ?? [], 'Update, and give up that history?', flags.yes);
   if (lost.length > 0) await confirm('Update without those values?', flags.yes);
-  if (abandoned !== undefined) await confirm('Update without that data?', flags.yes);
+  if (leftData.length > 0) await confirm('Update without that data?', flags.yes);
   const needs = plan.steps.filter(({ service }) => project.services.has(service));
   // The update pulls what is missing, and leaves the images of unchanged tags as they are.
   const builds = { ...project, services: new Map([...project.services].filter(([, { build }]) => build)) };
@@ -63,5 +62,5 @@ export async function updateFiles(
   // A build may have taken minutes.
   const kept = edit.request.project && { ...edit.request.project, edit: await checkEdit?.() };
   await edit.upload(note);
-  return await edit.send({ project: kept, followTags: built, update });
+  return await edit.send({ project: kept, followTags: built, update, mayLeaveData: edit.request.mayLeaveData });
 }

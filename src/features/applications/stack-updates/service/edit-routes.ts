@@ -47,6 +47,8 @@ const TaskFields = Type.Pick(DeployRequest, [
   'values',
   'source',
   'project',
+  'volumes',
+  'mayLeaveData',
   'isPartial',
   'followTags',
   'hasAdoptionChoices',

@@ -1,0 +1,23 @@
+import { statSync } from 'node:fs';
+import type { ApiClient } from '#client/api-client.ts';
+import { ignoreUnavailable } from '#features/data/project-volumes/client.ts';
+import type { StackIdentity } from '../files-schemas.ts';
+import type { Project } from '../loader/load-project.ts';
+import { withImportedBinds } from './import-binds.ts';
+import { stackRoute } from './project.ts';
+
+/** Returns undefined if the peer is unreachable, or if some machine runs an earlier release. */
+export const fetchIdentity = (client: ApiClient, stack: string): Promise<StackIdentity | undefined> =>
+  client.get<StackIdentity>(`${stackRoute(stack)}/identity`).catch(ignoreUnavailable);
+
+/** Stays the same when the folder is moved or renamed, and on every machine that mounts it. A copy has another. */
+export function folderId(directory: string): string | undefined {
+  const stats = statSync(directory, { bigint: true, throwIfNoEntry: false });
+  return stats && `${stats.ino}-${stats.birthtimeMs}`;
+}
+
+/** The project with the volumes under which the cluster has its data. */
+export async function withStoredVolumes(client: ApiClient, project: Project): Promise<Project> {
+  const knownVolumes = (await fetchIdentity(client, project.name))?.volumes;
+  return await withImportedBinds(client, { ...project, ...(knownVolumes && { knownVolumes }) });
+}
