@@ -15,6 +15,6 @@ name: db
 image: redis:7
 args: [redis-server, --appendonly, 'yes']
 volumes: ['db-data:/data']
-# Volumes are backed up to other machines, every 10 s unless said otherwise; `backup: off` leaves them where they are.
+# Volumes are replicated to another machine, and backed up every minute unless said otherwise.
 backup: { every: 5s, copies: 2, keep: 5, before: redis-cli save }
 memory: 256m

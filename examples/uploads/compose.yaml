@@ -5,10 +5,6 @@
 #   curl MACHINE:8080/                list the uploads, with the worker's checksums
 #   curl MACHINE:8080/note            download it
 
-# A second machine has every write that a service has synced. Docker ignores this key.
-x-task-org:
-  replication: sync
-
 x-application: &application
   build: ./app
   init: true

@@ -14,7 +14,7 @@ export interface ExportedState {
   readonly tasks?: readonly TaskToRestore[];
   readonly images?: readonly { readonly name: string }[];
   readonly domain?: string;
-  readonly replicatesByDefault?: true;
+  readonly replicatesByDefault?: boolean;
 }
 
 export interface TaskToRestore {

@@ -210,7 +210,7 @@ const SlotRecord = Type.Object({
   shortLeaseMs: Type.Optional(Whole(1)),
   /** How long this generation's floating address may outlast its short lease. It never changes. Since version 11. */
   addressExtensionMs: Type.Optional(Whole()),
-  /** This generation has stopped, and all its writes are backed up. Only with `onNodeLoss: wait`. Since version 11. */
+  /** This generation has stopped, and all its writes are backed up. Only for a task that waits for its machine. Since version 11. */
   saved: Type.Optional(Type.Literal(true)),
   /** What this generation started from, after a failover or a move. Since version 9. */
   restore,

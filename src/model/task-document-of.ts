@@ -6,6 +6,8 @@ import type { TaskSpec } from './task-spec.ts';
 import { usesImageStopSignal } from './stop-signal.ts';
 import { healthDocumentOf } from './task-document-health.ts';
 import { updateDocumentOf } from './update-policy.ts';
+import { writesSharedStorage } from './shares.ts';
+import { ownDataVolumes } from './task-mounts.ts';
 
 /**
  * A task document that reads as this spec again (`parseTaskDocument`), every default written out: what is kept for years is what
@@ -24,6 +26,9 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     stopSignalExplicit,
     backup,
     replication,
+    noReplication,
+    noBackup,
+    onPartition,
     memoryBytes,
     stopGraceMs,
     restart,
@@ -38,6 +43,9 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     ...same
   } = withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;
+  // Written out, these defaults would rule out the protection of volumes that its image declares.
+  const isUndecided =
+    spec.runtime === 'docker' && !backup && !noBackup && !spec.group && ownDataVolumes(spec).length === 0;
   return {
     ...same,
     ...(allGpus ? { gpus: 'all' as const } : {}),
@@ -54,7 +62,9 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },
     ...(usesImageStopSignal(spec) ? {} : { stopSignal }),
     ...healthDocumentOf(healthCheck, imageHealthCheck),
-    backup: backup === undefined ? 'off' : backupDocumentOf(backup),
+    ...(isUndecided ? {} : { backup: backup === undefined ? 'off' : backupDocumentOf(backup) }),
+    ...(isUndecided && onPartition === 'keep' && !writesSharedStorage(spec) ? {} : { onPartition }),
+    ...(noReplication && { replication: 'none' as const }),
     ...(replication && { replication: replicationDocumentOf(replication) }),
   };
 }

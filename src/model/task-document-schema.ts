@@ -219,7 +219,7 @@ const ReplicationDoc = Type.Union(
   ],
   {
     description:
-      "sync: a write is on other machines before fsync returns. Turns backups on, every 1m by default. Left out: an existing task, or the data that one has left, keeps its setting; a new one gets the cluster's default.",
+      'sync (default with volumes): a write is on other machines before fsync returns. Turns backups on, every 1m by default. none: a failover goes on from the last backup, without later writes.',
     expected: 'sync, none, or {mode, copies, minCopies, size}',
   },
 );

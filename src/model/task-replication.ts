@@ -7,6 +7,9 @@ import type { FieldIssue } from './errors.ts';
 /** First records version that has replicated volumes. */
 export const REPLICATION_VERSION = 9;
 
+/** First records version that stores a choice of `none`. From it on, a task without that choice never fails over from a backup. */
+export const PROTECTION_VERSION = 15;
+
 export const MAX_COPIES = 5;
 export const DEFAULT_REPLICATION = { copies: 2, minCopies: 1 } as const;
 export const MIN_VOLUME_BYTES = 64 * 1024 ** 2;

@@ -198,6 +198,10 @@ export const TaskSpec = Closed({
   backup: Type.Optional(BackupPolicy),
   /** Its volumes are replicated synchronously. Needs `backup` and `onPartition: stop`. Since version 9. */
   replication: Type.Optional(ReplicationPolicy),
+  /** Its owner chose `replication: none`, and so a failover from a backup. Since version 15. */
+  noReplication: Type.Optional(Type.Literal(true)),
+  /** Its owner wants no backups, even if its image declares volumes. Since version 15. */
+  noBackup: Type.Optional(Type.Literal(true)),
   /** `reschedule`: run elsewhere; `wait`: stay down until the machine is back. */
   onNodeLoss: Type.Union([Type.Literal('reschedule'), Type.Literal('wait')]),
   /** Docker's form, all must hold: `node.labels.x==y`, `node.name!=n`, `node.id==..`, `node.platform.arch==..`. */

@@ -43,6 +43,7 @@ async function bounds(context: BenchContext, lab: HostLab, network: 'bridge' | '
 
 async function powerCuts(context: BenchContext, lab: HostLab) {
   const [app, cluster] = [new ExampleApp(lab), new OurCluster(lab, PEERS)];
+  cluster.fleet.hasDefaults = true;
   const slowest: RecordedOutage[] = [];
   let client: Uploader | undefined;
 

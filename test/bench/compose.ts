@@ -44,6 +44,7 @@ export async function benchCompose(context: BenchContext): Promise<BenchReport> 
 const onOneHost = (context: BenchContext): Promise<Series[]> =>
   onHosts(context, 1, true, async (lab, all) => {
     const [app, cluster] = [new ExampleApp(lab), new OurCluster(lab, all)];
+    cluster.fleet.hasDefaults = true;
     const series: Series[] = [];
     const measure = async (
       subject: string,
@@ -80,6 +81,7 @@ const onOneHost = (context: BenchContext): Promise<Series[]> =>
 const powerCuts = (context: BenchContext): Promise<readonly number[]> =>
   onHosts(context, 3, true, async (lab, all) => {
     const [app, cluster] = [new ExampleApp(lab), new OurCluster(lab, all)];
+    cluster.fleet.hasDefaults = true;
     try {
       await loadExampleImages(lab, 1);
       await cluster.form();

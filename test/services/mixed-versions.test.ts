@@ -7,7 +7,8 @@ import { init, story, submit as submission } from '#test/core/state/fixtures.ts'
 it('a submission that is repeated after the upgrade is the same task, although the defaults have changed', () => {
   const { state, run } = story(init);
   const peer = { state: () => state, facts: () => new Map() };
-  const ctx = { admit: (spec: unknown) => spec, driver: { peer } } as unknown as ApiContext;
+  const clusterView = () => ({ state: peer.state(), facts: new Map(), isAlive: () => true });
+  const ctx = { admit: (spec: unknown) => spec, driver: { peer, clusterView } } as unknown as ApiContext;
   const document = { name: 'db', image: 'redis', volumes: ['data:/data'], stopSignal: 'SIGTERM' };
   const send = (id: string, changes = {}) =>
     run(submission(id, parseTask(ctx, { ...document, ...changes }, id))).result;

@@ -7,8 +7,8 @@ import { OK, refused } from '../state/results.ts';
 export const SAVED_VERSION = 11;
 
 /**
- * A machine reports that all writes of a slot's stopped replica are in the newest backup. Only then may a task with
- * `onNodeLoss: wait` start again without that machine.
+ * A machine reports that all writes of a slot's stopped replica are in the newest backup. Only then may a task that waits
+ * for its machine start again without it.
  */
 export const recordSaved = defineCommand({
   name: 'backup.saved',

@@ -22,6 +22,7 @@ import {
   type Orders,
   type ProvisionalOrder,
 } from './types.ts';
+import { machineWithUnsavedData } from '../state/unsaved-data.ts';
 
 // The plan of a caretaker, the peer that acts for a side without a Raft majority: each slot of a non-exclusive task should
 // have one replica on a reachable machine. Missing ones are ordered as provisional (uncommitted) replicas, and
@@ -155,6 +156,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     }
     if (there.kind === 'ok') return { why: `${name} does not run it, and no master can tell it to`, about: state.node };
     if (task.spec.onNodeLoss === 'wait') return { waits: `waits for ${name} (onNodeLoss: wait)` };
+    if (machineWithUnsavedData(ctx.state, { task, slot })) return { waits: `waits for ${name}, which has its data` };
     return { why: `${name} ${there.why}`, about: state.node };
   }
 

@@ -10,6 +10,7 @@ import { whyAwaitsMachine } from '../state/descriptors.ts';
 import type { TaskSlot } from '../state/types.ts';
 import { type MasterState, nameOf, type Pass } from './master-state.ts';
 import type { MasterContext } from './types.ts';
+import { describeUnsavedData, machineWithUnsavedData } from '../state/unsaved-data.ts';
 
 // Makes a slot wait for the machine with its newest data. After a site-wide power cut machines boot at different
 // speeds, and the one that ran a task has writes that no backup has. Facts (machines' self-reports) are kept in memory
@@ -73,6 +74,17 @@ export function awaitPlannedReturn({ master, ctx, now }: Pass, { task, slot }: T
   const reason = whyAwaitsMachine(ctx.state, { task, slot }, (id) => master.condition(ctx, id, now).kind === 'ok');
   if (reason === undefined) return false;
   master.wait(task, slot, reason, []);
+  master.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
+  return true;
+}
+
+/** Makes a slot wait for a lost machine that has writes which no other has. Its replica, if it still runs, is left alone. */
+export function awaitUnsavedData({ master, ctx, now }: Pass, of: TaskSlot): boolean {
+  const { task, slot } = of;
+  const node = machineWithUnsavedData(ctx.state, of);
+  if (node === undefined || task.desired !== 'running' || 'exitCode' in slot.state) return false;
+  if (master.conditionFor(ctx, of, node, now).kind !== 'lost') return false;
+  master.wait(task, slot, describeUnsavedData(ctx.state, of, node), []);
   master.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
   return true;
 }

@@ -64,6 +64,15 @@ export function whyNeverPlaced(
   return one?.ok === false ? `no machine can run it (${one.reason}); it waits for the cluster to change` : undefined;
 }
 
+/** Whether replication leaves the task a machine. If host paths or devices choose that machine, all must be able to replicate. */
+export function mayReplicate(view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>, spec: TaskSpec): boolean {
+  const { candidates } = placeable(view, { fleet: createFleet(), isReachable: view.isAlive });
+  const able = candidates.filter(({ canReplicate }) => canReplicate === true);
+  if (able.length === 0) return false;
+  if (able.length === candidates.length) return true;
+  return spec.onNodeLoss !== 'wait' && spec.runsWith === undefined && whyNeverPlaced(view, spec) === undefined;
+}
+
 /** Unreserved resources. Negative on a machine that has shrunk or is overcommitted. */
 export const freeOn = ({ cpus, memoryBytes, gpus, used }: Candidate) => ({
   cpus: cpus - used.cpus,

@@ -26,6 +26,7 @@ import { dataLocation } from '../state/data-location.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { awaitedLeader, preferredMachine } from './followers.ts';
 import { evacuationLimit } from './evacuation.ts';
+import { machineWithUnsavedData } from '../state/unsaved-data.ts';
 
 // Places the slots that `tasks.ts` found in need of a machine, and turns the results into `slot.assign` commands. The
 // slots form one batch in order of priority, so that each sees the reservations of those before it.
@@ -151,7 +152,8 @@ function targetOf(
   const { state } = slot;
   const withOwner = task.spec.group === undefined ? undefined : groupMachine(ctx.state, task.spec).node;
   if (withOwner !== undefined) return { target: { to: withOwner, from: withOwner, must: true } };
-  const unsaved = unsavedOn(master, ctx, task, slot, now);
+  const withData = state.kind === 'assigned' ? undefined : machineWithUnsavedData(ctx.state, { task, slot });
+  const unsaved = withData ?? unsavedOn(master, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
   const together = preferredMachine({ master, ctx, now }, task, slot);
   if (together !== undefined) return { target: together };

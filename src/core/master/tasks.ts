@@ -12,7 +12,7 @@ import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { isAddedSlot } from '../state/apply-data.ts';
-import { awaitNewestData, awaitPlannedReturn } from './cold-start.ts';
+import { awaitNewestData, awaitPlannedReturn, awaitUnsavedData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
 import { landed, type MasterState, nameOf, type Pass } from './master-state.ts';
 import { provisionalOf, type ProvisionalReplica, REPORT_MS } from './provisional.ts';
@@ -30,6 +30,7 @@ import { describeMove } from '#model/cause.ts';
 import type { Rejection } from '../scheduling/types.ts';
 import { causeField, closeCause } from '../state/causes.ts';
 import type { TaskSlot } from '../state/types.ts';
+import { keepsEveryWrite, machineWithUnsavedData } from '../state/unsaved-data.ts';
 
 // Evaluates the slots of one task for the master: gathers the inputs of `needOf` (slots.ts) and acts on its result.
 // Commands that are ready go to `out`, and slots that need a machine to `toPlace`. A slot with a decision in flight
@@ -87,6 +88,7 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
     return;
   }
   if (leaveWithOwner(pass, { task, slot, text }) || awaitPlannedReturn(pass, { task, slot })) return;
+  if (awaitUnsavedData(pass, { task, slot })) return;
   const at = state.kind === 'assigned' ? state.node : undefined;
   const facts = at === undefined ? undefined : ctx.facts.get(at);
   const since = at === undefined ? master.masterSince : Math.max(master.masterSince, ctx.members.get(at)?.since ?? 0);
@@ -112,7 +114,7 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
     condition: (id) => master.conditionFor(ctx, { task, slot }, id, now),
     unrenewed: unrenewedOn !== undefined,
     nameOf: (id) => nameOf(ctx, id),
-    draining: (id) => isDrainedFrom(ctx, task, id),
+    draining: (id) => isDrainedFrom(ctx, { task, slot }, id),
     outage: at === undefined ? undefined : groupOutage(pass, task, at),
     fault: at === undefined ? undefined : faultVerdict(pass, { task, slot, node: at }),
     leaving,
@@ -180,7 +182,9 @@ function leaveWithOwner(pass: Pass, of: Pick<PendingPlacement, 'task' | 'slot' |
 }
 
 /** Whether the task must leave `node`. A shutdown counts as a drain for tasks that need no lease or final backup. */
-function isDrainedFrom(ctx: MasterContext, { spec }: TaskRecord, node: NodeId): boolean {
+function isDrainedFrom(ctx: MasterContext, { task, slot }: TaskSlot, node: NodeId): boolean {
+  const { spec } = task;
+  if (spec.backup === undefined && keepsEveryWrite(ctx.state, task, slot.slot)) return false;
   const peer = ctx.state.peers.get(node);
   if (peer?.availability === 'drain') return true;
   return (
@@ -218,7 +222,7 @@ function scaledAwayOn({ master, ctx, now }: Pass, task: TaskRecord, { slot }: Sl
   return undefined;
 }
 
-/** The machine that still owes the slot's final backup. Not a lost one: its slot continues from the newest backup. */
+/** The machine that still owes the slot's final backup. Not a lost one, if the slot may continue from the newest backup. */
 export function unsavedOn(
   master: MasterState,
   ctx: MasterContext,
@@ -227,6 +231,7 @@ export function unsavedOn(
   now: MonoMs,
 ): NodeId | undefined {
   const node = owesHandOver(task, slot);
+  if (node !== undefined && node === machineWithUnsavedData(ctx.state, { task, slot })) return node;
   const limit = node === undefined ? undefined : evacuationLimit(ctx, task, slot);
   if (limit !== undefined && limit.leftMs > 0) master.wakes.setEarlier(`t${task.id}`, now + limit.leftMs);
   else if (limit?.outcome === 'fail-over') return undefined;

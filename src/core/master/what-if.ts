@@ -28,6 +28,7 @@ import { withHostPaths } from './host-paths.ts';
 import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
 import { separatedWithout } from './reach.ts';
 import { isRetriedByJob } from './preemption.ts';
+import { machineWithUnsavedData } from '../state/unsaved-data.ts';
 
 // Predicts what the master would do if a machine died now. Uses the master's own placement code, and changes nothing.
 
@@ -96,6 +97,8 @@ export interface WhatIf {
 
 export interface WhatIfView extends Pick<ClusterView, 'state' | 'facts' | 'isAlive'> {
   readonly voters: readonly NodeId[];
+  /** The machine shuts down in order, so its slots leave with a final backup. */
+  readonly isPlanned?: true;
   /** Optional exact check, which allows for voter changes in progress and unable voters. Default: count `voters`. */
   readonly hasMajorityWithout?: (node: NodeId) => boolean;
   /** The time that a machine needs to make its standby usable, if it has reported one. */
@@ -123,9 +126,7 @@ export function lostSlots(view: WhatIfView, node: NodeId) {
     view.hasMajorityWithout?.(node) ?? (groups.length > 0 ? side !== undefined : left > voters.length / 2);
   const lost = runningOn(state, node);
   const affected = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
-  const movable = affected.filter(
-    (v) => v.task.spec.group === undefined && whyNot(state, v, hasMajority) === undefined,
-  );
+  const movable = affected.filter((v) => v.task.spec.group === undefined && whyNot(view, v, hasMajority) === undefined);
   const known = { hasMajority, onlyThere: onlyThere(state, node, isLeft) };
   const describe = (plan: FailoverPlan): WhatIf => ({
     ...known,
@@ -135,12 +136,13 @@ export function lostSlots(view: WhatIfView, node: NodeId) {
 }
 
 function describePlan(
-  { state, facts, standbyMs }: WhatIfView,
+  view: WhatIfView,
   node: NodeId,
   affected: readonly (TaskSlot & { readonly data: ReturnType<typeof dataLeft> })[],
   hasMajority: boolean,
   { placed, yielded }: FailoverPlan,
 ): Pick<WhatIf, 'losses' | 'yields'> {
+  const { state, facts, standbyMs } = view;
   const yields = yielded
     .filter(({ slot }) => slot.state.kind === 'assigned' && slot.state.node !== node)
     .map(({ task, slot: { slot }, from, to }): Yield => {
@@ -157,7 +159,7 @@ function describePlan(
     const { task, slot } = v;
     const of = { task, slot: slot.slot };
     const placement = placed.get(`${task.id}.${slot.slot}`);
-    const waits = whyNot(state, v, hasMajority);
+    const waits = whyNot(view, v, hasMajority);
     if (placement === undefined || !placement.ok)
       return {
         ...of,
@@ -200,7 +202,7 @@ export function placeElsewhere(
 ): Placement {
   const runsOn = slot.state.kind === 'assigned' ? slot.state.node : undefined;
   const isOther = (id: NodeId): boolean => id !== runsOn && view.isAlive(id);
-  const found = runsOn === undefined ? undefined : whatIf(view, runsOn);
+  const found = runsOn === undefined ? undefined : whatIf({ ...view, isPlanned: true }, runsOn);
   // A target that needs evictions has no free capacity now.
   const losses = found?.yields.length === 0 ? found.losses : [];
   const next = on ?? losses.find((l) => l.task.id === task.id && l.slot === slot.slot)?.to;
@@ -265,12 +267,15 @@ function dataLeft(
 }
 
 function whyNot(
-  state: ClusterState,
-  { task, data }: TaskSlot & { readonly data: ReturnType<typeof dataLeft> },
+  { state, isPlanned }: WhatIfView,
+  { task, slot, data }: TaskSlot & { readonly data: ReturnType<typeof dataLeft> },
   hasMajority: boolean,
 ): string | undefined {
   if (isRetriedByJob(state, task)) return 'its job is queued again, within its lossRetries';
   if (task.spec.onNodeLoss === 'wait') return 'it waits for its machine (onNodeLoss: wait)';
+  const isHandedOver = isPlanned === true && task.spec.backup !== undefined;
+  if (!isHandedOver && machineWithUnsavedData(state, { task, slot }) !== undefined)
+    return 'it waits for its machine, because its volumes are not replicated';
   if (data.kind === 'backup-only') return 'no other live machine has an in-sync copy of its volumes';
   if (data.stuck) return 'no other machine in reach holds its data';
   if (!hasMajority && isExclusive(task.spec))

@@ -170,6 +170,8 @@ export function taskUpdate(change: Change, { taskId, spec: proposed, basis }: Co
     ...s,
     backup: undefined,
     replication: s.replication !== undefined,
+    noReplication: undefined,
+    noBackup: undefined,
     job: undefined,
     imagePins: undefined,
   });

@@ -9,7 +9,7 @@ import { formatGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { replicatesByDefault } from './default-replication.ts';
+import { REPLICATION_SETTING } from '#core/state/default-protection.ts';
 import { fields, flag, NodeParam, OPTIONAL_BODY, route, type Routes } from './openapi.ts';
 import { isNeededForMajority } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
@@ -63,7 +63,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       term: view.term,
       ...viewConsensus(peer),
       ...(soleRelays.length > 0 && { soleRelays }),
-      ...(replicatesByDefault(state) && { defaultReplication: 'sync' }),
+      ...(state.settings.has(REPLICATION_SETTING) && { defaultReplication: state.settings.get(REPLICATION_SETTING) }),
       commit: view.commit,
       applied: state.applied,
       peers: [...state.peers.keys()].map((id) => ({

@@ -3,9 +3,10 @@ import { SHRINK_VOTERS_SETTING } from '#core/consensus/voters.ts';
 import { Closed } from '#model/closed.ts';
 import { LIMITS } from '#model/limits.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
-import { expectReplicationSupported, REPLICATION_SETTING } from './default-replication.ts';
+import { expectReplicationSupported } from './default-replication.ts';
 import { fields, flag, route, type Routes } from './openapi.ts';
 import { ChangeView, itemsOf } from './schemas.ts';
+import { REPLICATION_SETTING } from '#core/state/default-protection.ts';
 
 // Small values that people and programs keep in the cluster's log: on every peer, agreed on, at most LIMITS.settings of them
 // together with the cluster's own. The cluster's own settings are not reachable by key: every key begins with `user.`.
@@ -26,7 +27,7 @@ export function settingRoutes(app: Routes, ctx: ApiContext): void {
         {
           shrinkVoters: flag('leave one voter while only two machines are up'),
           replication: Type.Optional(
-            Type.Enum(['sync', 'none'], { description: 'default for new tasks with backups' }),
+            Type.Enum(['sync', 'none'], { description: 'for tasks that do not choose; sync at first' }),
           ),
         },
         { minProperties: 1 },
@@ -36,7 +37,7 @@ export function settingRoutes(app: Routes, ctx: ApiContext): void {
       const set = (key: string, value: string) =>
         proposeOrThrow(ctx, 'cluster configure', { type: 'setting.set', key, value });
       if (replication === 'sync') expectReplicationSupported(ctx.driver.peer.state());
-      const change = replication && (await set(REPLICATION_SETTING, replication === 'sync' ? 'sync' : ''));
+      const change = replication && (await set(REPLICATION_SETTING, replication));
       return shrinkVoters === undefined ? change : set(SHRINK_VOTERS_SETTING, shrinkVoters ? 'on' : '');
     },
   );

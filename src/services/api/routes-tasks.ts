@@ -55,7 +55,7 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
   const state = ctx.driver.peer.state();
   const current = before ?? taskNamed(state, parsed.spec.name)?.spec;
   const withSocket = withDefaultSocketView(ctx.driver.peer, parsed.spec, current);
-  const spec = withDefaultReplication(state, withSocket, document, current);
+  const spec = withDefaultReplication(ctx.driver.clusterView(), withSocket, document, current);
   const released = withoutExplicitSignal(spec);
   if (!clusterSupports(state, 8)) return released;
   const admitted = ctx.admit(spec);

@@ -109,6 +109,7 @@ export const ReplicationView = Type.Object({
     description: 'copies without a connection to the primary, and why the last attempt failed',
   }),
   reason: Type.String({ description: 'why it is degraded; otherwise empty' }),
+  isAlone: Type.Optional(Type.Boolean({ description: 'the cluster has no other machine that could hold a copy' })),
   hasLostData: Type.Optional(Type.Boolean({ description: 'no reachable copy has a good version of some data' })),
   writesWaiting: Type.String({ description: 'why writes wait; empty if they are not known to' }),
   stalledMs: Type.Optional(Type.Number({ description: 'how long a write or flush has been waiting' })),

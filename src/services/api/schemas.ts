@@ -172,6 +172,12 @@ export const TaskView = Type.Object({
     }),
   ),
   unprotected: Type.Optional(Type.Array(Type.String(), { description: 'paths of volumes that are not backed up' })),
+  notReplicated: Type.Optional(
+    Type.Enum(['not-yet', 'machine', 'settings'], {
+      description:
+        'it would wait for its machine, because its volumes are not converted yet, or that machine or its settings rule replication out',
+    }),
+  ),
   hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on its machine, and in no backup' })),
   noDataYet: Type.Optional(Type.Boolean({ description: 'it has never run, so its volumes hold nothing' })),
   ...SHARE_FIELDS,
@@ -243,7 +249,7 @@ export const ClusterView = Type.Object({
       { description: 'machines that are the only connection between others' },
     ),
   ),
-  defaultReplication: Type.Optional(Type.String({ description: 'sync: new tasks with backups are replicated' })),
+  defaultReplication: Type.Optional(Type.String({ description: 'sync or none, if cluster configure has set it' })),
   commit: Type.Number(),
   applied: Type.Number(),
   peers: Type.Array(

@@ -16,15 +16,12 @@ import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
 const released = releaseDist('0.8.0');
 
-// The release refuses variables that it does not know.
-const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined };
-
 describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
   let cluster: TestCluster;
   let releasedBackup: string;
   beforeAll(async () => {
     cluster = new TestCluster(PATIENT_LEASES);
-    for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released, env });
+    for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
   });
   afterAll(async () => await cluster?.dispose());
@@ -48,7 +45,10 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
     cluster.extras.delete(node);
     await cluster.restart(node);
   };
-  const withNewField = { name: 'local', image: 'web', ports: ['127.0.0.1:8080:80'] };
+  const storesChoice = async (name: string) => {
+    await cluster.fleet.submit(sleeper(name, { replication: 'none' }));
+    return 'noReplication' in (await cluster.call<{ spec: object }>(1, 'GET', `/v1/tasks/${name}`)).spec;
+  };
   const withData = { volumes: ['data:/data'], backup: { every: '1s', copies: 2 } };
 
   test('the release runs a task with data and exports it', async () => {
@@ -83,8 +83,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
     await upgrade(2);
     await cluster.fleet.untilAlive(3);
     await cluster.kill(3);
-    await expect(cluster.client(1).submit(withNewField)).rejects.toThrow('not supported at cluster version 7');
-    await cluster.fleet.submit(sleeper('meanwhile'));
+    expect(await storesChoice('meanwhile')).toBe(false);
     await cluster.untilRunning(1, 'meanwhile');
     expect((await cluster.cluster(1)).version).toMatchObject({
       current: 14,
@@ -103,14 +102,16 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
         WAIT_MS,
         async () => (await cluster.cluster(node)).version.current === RECORDS_VERSION,
       );
-    await cluster.fleet.submit(withNewField);
+    expect(await storesChoice('afterwards')).toBe(true);
     for (const name of ['on-1', 'on-2', 'meanwhile']) await cluster.untilRunning(3, name);
     expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written before the upgrade');
   });
 
   test('a backup that the release took restores', async () => {
     writeFileSync(await rowsFile(cluster, 'archive'), 'overwritten');
-    expect(await cluster.cli(1, ['backup', 'restore', 'archive', releasedBackup, '--yes'])).toMatchObject({ code: 0 });
+    expect(await cluster.cli(1, ['restore', 'archive', '--backup', releasedBackup, '--yes'])).toMatchObject({
+      code: 0,
+    });
     expect(readFileSync(await rowsFile(cluster, 'archive'), 'utf8')).toBe('backed up by 0.8.0');
   });
 
@@ -146,8 +147,8 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
     expect((await joiner.ended).stderr).toContain('upgrade this peer');
     expect((await cluster.cluster(1)).peers).toHaveLength(3);
     await cluster.kill(3);
-    cluster.extras.set(3, { programs: released, env });
-    await (await cluster.launch(3)).says(/record of an unknown kind/);
+    cluster.extras.set(3, { programs: released });
+    await (await cluster.launch(3)).says(/upgrade this peer/);
     for (const node of [1, 2, 3]) await cluster.kill(node);
   });
 

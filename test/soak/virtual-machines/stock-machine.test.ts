@@ -61,6 +61,8 @@ const lab = createHostLab({
 });
 const fleet = fleetOnHosts(lab, () => ['--priority', '10', '--config', join(dir, 'local/etc/peer.yaml')]);
 
+fleet.hasDefaults = true;
+
 const eventually = <T>(ask: () => T) => expect.poll(ask, { timeout: EMULATION_TIMEOUT_MS, interval: 2000 });
 const onSwitch = (...argv: string[]): Promise<string> => run('ip', 'netns', 'exec', SWITCH, ...argv);
 const unitProperty = (name: string): Promise<string> => machine.sh(`systemctl show ${UNIT} --value -p ${name}`);

@@ -13,10 +13,15 @@ export function configureCommand(cluster: Command): void {
         'on: while only two machines are up, the master alone votes, and its loss stops exclusive tasks until it returns',
       ).choices(['on', 'off']),
     )
-    .addOption(new Option('--replication <mode>', 'default for new tasks with backups').choices(['sync', 'none']));
+    .addOption(
+      new Option(
+        '--replication <mode>',
+        'for tasks that do not choose; with none, a failover goes on from the last backup',
+      ).choices(['sync', 'none']),
+    );
   command.addHelpText(
     'after',
-    examples('task-org cluster configure --shrink-voters on', 'task-org cluster configure --replication sync'),
+    examples('task-org cluster configure --shrink-voters on', 'task-org cluster configure --replication none'),
   );
   clientAction(command, async (client, options: { shrinkVoters?: string; replication?: string }) => {
     const { shrinkVoters, replication } = options;
@@ -27,7 +32,9 @@ export function configureCommand(cluster: Command): void {
       replication,
     });
     if (shrinkVoters) note(`shrink-voters is ${shrinkVoters}`);
-    if (replication)
-      note(`replication is ${replication} for new tasks; to change an existing one, run task-org volume convert TASK`);
+    if (replication === 'sync')
+      note('replication is sync; tasks that have not chosen none are converted one at a time');
+    if (replication === 'none')
+      note('replication is none; replicated tasks stay so until you run task-org volume convert TASK --to none');
   });
 }

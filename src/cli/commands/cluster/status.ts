@@ -39,7 +39,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
         `relay     only ${name} connects the others: its loss would separate ${groupsText(separates)}${majority ? '' : ', and no side would have a majority'}`,
       );
     printVersion(c);
-    if (c.defaultReplication) print(`default   replication ${c.defaultReplication} for new tasks with backups`);
+    if (c.defaultReplication) print(`default   replication ${c.defaultReplication}`);
     // A peer of the first release has neither a version nor this route.
     if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
     if (c.side && !c.quorum.ok)

@@ -155,7 +155,7 @@ export function runCommand(program: Command): void {
     .option('--stop-signal <signal>', 'signal that asks it to stop')
     .option('--stop-timeout <duration>', 'time to stop before it is killed')
     .option('--backup <interval|off>', 'back up to other machines, e.g. every 5s (default with volumes: every 10s)')
-    .option('--replication <sync|none>', 'sync: a write is on another machine before fsync returns')
+    .option('--replication <sync|none>', 'none: a failover goes on from the last backup, without later writes')
     .option('--on-partition <stop|keep>', 'stop: never runs twice; keep: may run on both sides of a partition')
     .option('--on-node-loss <reschedule|wait>', 'when its machine dies: run elsewhere, or wait for it')
     .option('--priority <n>', 'higher priorities are scheduled first, and evict lower ones')
@@ -175,7 +175,7 @@ export function runCommand(program: Command): void {
     examples(
       'task-org run --name web -p 8080:80 nginx:1',
       'task-org run --name db -v data:/data --backup 5s redis:7',
-      'task-org run --name orders -v data:/data --replication sync redis:7 --appendonly yes --appendfsync always',
+      'task-org run --name orders -v data:/data redis:7 --appendonly yes --appendfsync always',
       'task-org run --runtime process --name ticker -- sh -c "while :; do date; sleep 1; done"',
     ),
   );

@@ -116,6 +116,11 @@ export const DeployView = Type.Object({
       revision: Type.Number({ description: "of the task's latest update before this one; 0 if it had none" }),
       hasImage: Type.Boolean({ description: 'a machine has its image' }),
       pinnedImage: Type.Optional(Type.String({ description: 'the local tag of an image that imageIds chose' })),
+      failover: Type.Optional(
+        Type.Enum(['replicated', 'backup', 'wait'], {
+          description: 'how a task with volumes gets over the loss of its machine',
+        }),
+      ),
       imageHeld: Flag('it keeps an image that imageIds chose, although its tag names another'),
     }),
   ),

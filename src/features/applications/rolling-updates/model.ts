@@ -71,6 +71,8 @@ const replicaFields = (spec: TaskSpec): object => ({
   backup: undefined,
   binds: withoutRememberedShares(spec.binds),
   replication: spec.replication !== undefined,
+  noReplication: undefined,
+  noBackup: undefined,
   domains: undefined,
   expose: undefined,
   job: undefined,

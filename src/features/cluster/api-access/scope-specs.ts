@@ -84,14 +84,14 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   cpus: free, cpuset: free, memoryBytes: free, reservations: free, gpus: free, allGpus: free, shmSize: free, ulimits: free, pidsLimit: free,
   replicas: free, mode: free, maxReplicasPerNode: free, constraints: free, restart: free, update: free, autoRemove: free,
   stopSignal: free, stopSignalExplicit: free, stopGraceMs: free, healthCheck: free, imageHealthCheck: free,
-  onPartition: free, onNodeLoss: free, backup: free, replication: free,
+  onPartition: free, onNodeLoss: free, backup: free, replication: free, noReplication: free, noBackup: free,
   domainname: free, tmpfs: free, init: free, readOnly: free, tty: free, stdinOpen: free, expose: free, extraHosts: free,
   dns: free, dnsSearch: free, dnsOpt: free, sysctls: free, capDrop: free, groupAdd: free, ipcShareable: free,
 };
 
 /** All others must be empty, since the owner of a group is a process of the machine. */
 const OWNER_FIELDS =
-  /^(name|stack|runtime|command|volumes|volumesOnly|backup|replication|replicas|restart|stopSignal|stopGraceMs|onPartition|onNodeLoss|priority)$/;
+  /^(name|stack|runtime|command|volumes|volumesOnly|backup|replication|noReplication|replicas|restart|stopSignal|stopGraceMs|onPartition|onNodeLoss|priority)$/;
 
 /** Exactly the process that Compose adds to hold shared volumes. */
 const isVolumeOwner = (spec: TaskSpec): boolean =>

@@ -33,7 +33,7 @@ export const ANY_NODE_TYPE = 'default';
 /** The machine label that names its node type. */
 export const NODE_TYPE_LABEL = 'type';
 /** Marks a handler's task with the name of its chain. */
-export const CHAIN_LABEL = 'task-org.chain';
+export { CHAIN_LABEL } from '#model/chain-label.ts';
 
 // Chain, session and handler together must leave room in a task's name, and so contain no dot.
 const Name = (length: number) =>

@@ -111,7 +111,7 @@ const ManifestSchema = Closed({
   settings: Type.Record(Str(128), Str(4096)),
   /** The service network's domain, if one was chosen. */
   domain: Type.Optional(Str(120)),
-  replicatesByDefault: Type.Optional(Type.Literal(true)),
+  replicatesByDefault: Type.Optional(Type.Boolean()),
   tasks: Type.Array(TaskSchema, { maxItems: LIMITS.tasks }),
   /** Data that has no slot now: of scaled-down tasks, and of stacks and architectures that are down. */
   keptData: Type.Optional(Type.Array(Type.Pick(TaskSchema, ['name', 'data'], CLOSED), { maxItems: LIMITS.dataSets })),

@@ -5,10 +5,12 @@ import type { ExportView } from './view.ts';
 /** The cluster-wide settings that do not depend on its machines. */
 export function clusterSettingsRestore(client: ApiClient, exported: ExportedState): FeatureRestore {
   const { domain, replicatesByDefault } = exported;
-  const setDefault = () => client.json('PUT', '/v1/cluster/settings', { replication: 'sync' });
+  const setDefault = () =>
+    client.json('PUT', '/v1/cluster/settings', { replication: replicatesByDefault ? 'sync' : 'none' });
   return {
     ownsRecord: () => false,
     importRecords: async () => {
+      if (replicatesByDefault === false) await setDefault();
       if (domain === undefined) return [];
       const own = (await client.get<ExportView>('/v1/export')).domain;
       if (own === undefined) await client.json('POST', '/v1/network', { domain });

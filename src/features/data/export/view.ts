@@ -27,7 +27,7 @@ import { isRecord } from '#model/schema-check.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { TakenInstant } from '#ports/task-backups.ts';
 import type { ApiContext } from '#services/api/context.ts';
-import { replicatesByDefault } from '#services/api/default-replication.ts';
+import { REPLICATION_SETTING } from '#core/state/default-protection.ts';
 import { Nullable } from '#services/api/schemas-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { findTask } from '#services/api/views.ts';
@@ -187,7 +187,9 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
     images: imagesIn([records, needs.images.map((image) => ({ image }))]),
     ...(managedImages.length > 0 && { managedImages }),
     ...(domain !== undefined && { domain }),
-    ...(replicatesByDefault(state) && { replicatesByDefault: true }),
+    ...(state.settings.has(REPLICATION_SETTING) && {
+      replicatesByDefault: state.settings.get(REPLICATION_SETTING) === 'sync',
+    }),
     removed: [...state.dataSets.keys()].filter((id) => {
       const { taskName } = partsOfDataSet(id);
       return !state.taskNames.has(taskName) && !kept.has(taskName);

@@ -184,7 +184,7 @@ async function contentsOf(work: Work, now: ExportView, dataKeys: Uint8Array[], o
     ...(now.records?.length ? { records: now.records } : {}),
     settings: Object.fromEntries(now.settings.map(({ key, value }) => [key, value])),
     ...(now.domain !== undefined && { domain: now.domain }),
-    ...(now.replicatesByDefault && { replicatesByDefault: true }),
+    ...(now.replicatesByDefault !== undefined && { replicatesByDefault: now.replicatesByDefault }),
     tasks: tasks.map((task) => ({ ...task, image: references?.get(task.name) ?? task.image })),
     ...(keptData.length > 0 && { keptData }),
     ...(seeds.length > 0 && { seeds }),
@@ -221,7 +221,7 @@ function unprotectedOf({ name, document, hasImageVolumes, unprotectedPaths }: Ta
   // A peer of an earlier release does not list the paths.
   const isOff = unprotectedPaths
     ? unprotectedPaths.length > 0
-    : spec.backup === 'off' && (ownDataVolumes(spec).length > 0 || hasImageVolumes);
+    : (spec.backup ?? 'off') === 'off' && (ownDataVolumes(spec).length > 0 || hasImageVolumes);
   const reasons = [
     ...(isOff ? ['backup: off'] : []),
     ...writtenHostPaths(spec).map((path) => `host path ${path}`),

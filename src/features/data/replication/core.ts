@@ -14,6 +14,7 @@ import {
   retireVolume,
   withdrawCopy,
 } from './core/commands.ts';
+import { protectImageVolumes } from './core/image-volumes.ts';
 
 export const replicationCore: FeatureCore = {
   records: [replicatedVolumes, discardedVolumes],
@@ -28,6 +29,7 @@ export const replicationCore: FeatureCore = {
     retireVolume,
     reportDamage,
     noteRestart,
+    protectImageVolumes,
   ],
   afterApply: { since: REPLICATION_VERSION, run: () => {}, checkTask: checkVolumeAccess },
 };

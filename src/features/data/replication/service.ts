@@ -13,6 +13,8 @@ import type { FeatureContext } from '#features/context.ts';
 import { copiesDir, dataRootOf } from './server/control.ts';
 import { convertRoutes } from './routes/convert.ts';
 import { volumeRoutes } from './routes/volumes.ts';
+import { Converter } from './service/converter.ts';
+import { protectBeforeFirstStart } from './service/first-start.ts';
 import { fsyncCostWarnings, METHOD_SLOWEST, slowestPath } from './service/fsync-cost.ts';
 import { inSyncTarget } from './service/move-target.ts';
 import type { RunningReplication } from './service/running.ts';
@@ -20,6 +22,8 @@ import type { ServerLink } from './service/server-link.ts';
 import { replicationViews, type VolumeStatuses } from './service/views.ts';
 
 export { missingForReplication } from './requirements.ts';
+
+const CONVERSION_CHECK_MS = 5000;
 
 export interface ReplicationService extends FeatureService, Pick<ApiContext, 'inSyncTarget'> {
   /** The backup service's hooks, extended by replicated volumes. */
@@ -81,6 +85,7 @@ export function createReplicationService(
 ): ReplicationService {
   let loading: Promise<RunningReplication> | undefined;
   let loaded: RunningReplication | undefined;
+  let conversions: NodeJS.Timeout | undefined;
   const running = (): Promise<RunningReplication> =>
     (loading ??= Promise.all([import('./service/running.ts'), volumes.openLink()]).then(
       ([{ startReplication }, link]) => (loaded = startReplication(ctx, link, backup)),
@@ -110,7 +115,10 @@ export function createReplicationService(
       // The container can be created only once its directories exist.
       bringsAll: async (replica, signal) => !isConcerned(replica) && (await backup.hooks.bringsAll(replica, signal)),
     },
-    preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
+    preStart: async (replica, { runtime, signal }) => {
+      await protectBeforeFirstStart(ctx, replica, runtime, signal);
+      return replica.spec.replication === undefined ? replica : withRoot(replica);
+    },
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
     flush: async (set, signal) => {
       if (volumes.link?.mounts.some((mount) => mount.set === set))
@@ -148,8 +156,10 @@ export function createReplicationService(
         repair: async () => void (await volumes.link?.call('hello', {})),
       },
     ],
-    start: async () => {
+    start: async (api) => {
       const { peer } = ctx.driver;
+      const converter = new Converter(api, running);
+      conversions = setInterval(() => void converter.convertNext(), CONVERSION_CHECK_MS).unref();
       const isMember = [...replicatedVolumes.all(peer.state()).values()].some(({ inSync }) =>
         inSync.includes(peer.self),
       );
@@ -158,7 +168,10 @@ export function createReplicationService(
     onRemoved: async () => {
       for (const { mountId } of volumes.link?.mounts ?? []) await volumes.link?.call('close', { mountId, force: true });
     },
-    stop: async () => (await loading)?.stop(),
+    stop: async () => {
+      clearInterval(conversions);
+      await (await loading)?.stop();
+    },
   };
 }
 

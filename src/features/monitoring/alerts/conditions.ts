@@ -77,7 +77,7 @@ export function replicationAlerts({ name, group, desired, slots }: TaskView): Al
     const { state, inSync, copies, reason, writesWaiting, primary, error } = view;
     const id = dataSetOf(name, slot);
     const cause = reason || `catching up: ${describeProgress(view)}`;
-    const isShort = state === 'degraded' || state === 'catching-up';
+    const isShort = (state === 'degraded' || state === 'catching-up') && !(view.isAlone && inSync.length > 0);
     const problems = [
       ['replication.degraded', isShort && `${inSync.length} of ${copies} copies are in sync; ${cause}`],
       ['replication.stalled', writesWaiting],

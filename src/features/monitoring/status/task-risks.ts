@@ -31,6 +31,15 @@ export interface DataRisk {
 /** A later backup is shown while it has this much left, so that one of a busy database does not come and go. */
 const LONG_BACKUP_BYTES = 1024 ** 3;
 
+const NOT_REPLICATED = {
+  'not-yet': {
+    cause: 'its volumes are yet to be replicated, which happens by itself where there is room',
+    next: (name: string) => `volume convert ${name} does it now`,
+  },
+  machine: { cause: 'that machine cannot replicate volumes', next: () => 'doctor there says what is missing' },
+  settings: { cause: 'its settings rule out replication', next: (name: string) => `volume convert ${name} says which` },
+} as const;
+
 /** The API calls a frozen or recovering replica running, because its processes exist. */
 export function briefState(task: TaskView): string {
   const { state, slots } = task;
@@ -149,6 +158,12 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
       ...ofBackup(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`),
       missingCopies: data.copiesWanted - data.copies,
     };
+  if (task.notReplicated !== undefined) {
+    const { cause, next } = NOT_REPLICATED[task.notReplicated];
+    const problem = `it would wait for its machine instead of failing over: ${cause}`;
+    const otherwise = `to fail over from backups instead: task-org volume convert ${name} --to none`;
+    return risk('NOT REPLICATED', problem, `${next(name)}; ${otherwise}`, true);
+  }
   if (data.branches > 0)
     return risk(
       'WRITES SET ASIDE',

@@ -194,15 +194,15 @@ it.each([
 });
 
 it('a dry run warns about separate recovery points, unless a group or replication removes them', async () => {
-  const { call } = await recordsApi();
+  const { call } = await recordsApi(15);
   const warnings = async (settings: string): Promise<string> => {
     const compose = `{name: s, x-task-org: {${settings}}, volumes: {a: {}, b: {}},
       services: {db: {image: a, volumes: ['a:/a']}, app: {image: a, volumes: ['b:/b']}, proxy: {image: a}}}`;
     return (await call('POST', '/stacks', { compose, dryRun: true })).warnings.join();
   };
-  expect(await warnings('')).toMatch(
-    /(db and app|app and db) are backed up separately.*group: NAME.*--replication sync/,
+  expect(await warnings('replication: none')).toMatch(
+    /(db and app|app and db) are backed up separately.*group: NAME.*remove replication: none/,
   );
-  expect(await warnings('group: all')).toBe('');
-  expect(await warnings('replication: sync')).toBe('');
+  expect(await warnings('replication: none, group: all')).toBe('');
+  expect(await warnings('')).toBe('');
 });

@@ -1,9 +1,8 @@
 import { expect, it } from 'vitest';
-import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { setProjectReplication } from '#features/applications/compose/translate/replication.ts';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
-import { errorsOf, load, web } from './project.ts';
+import { errorsOf, load } from './project.ts';
 
 const file = (settings: Readonly<Record<string, string>> = {}): string => `name: shop
 x-task-org: {${settings.project ?? ''}}
@@ -61,7 +60,6 @@ it('warns when the flag has no effect', () => {
     return [...project.diagnostics.warnings].join();
   };
   expect(warnings(file())).not.toContain('replication');
-  expect(warnings(web())).toContain('replication reaches no service');
   expect(warnings(file({ db: 'replication: none' }))).toContain('takes precedence over --replication sync');
 });
 
@@ -82,13 +80,15 @@ it('a deployment keeps replication until it says none', async () => {
   expect(replicated()).toEqual([]);
 });
 
-it('warns when the volume of a replicated service goes to a new task that is not', async () => {
-  const { state, run, call } = await recordsApi();
-  await call('POST', '/stacks', { compose: file(), replication: 'sync' });
-  replicatedVolumes.put({ state, puts: new Map() } as never, 'shop-db.0', { inSync: [], active: {} } as never);
-  run({ type: 'feature', name: 'stack.remove', body: { name: 'shop', data: false } });
-  const { warnings } = await call('POST', '/stacks', { compose: file().replace('  db:', '  store:'), dryRun: true });
-  expect(warnings).toContainEqual(expect.stringContaining('shop-store is not replicated, although shop-db was'));
+it('replicates a project that says nothing, and its plan tells what each mount survives', async () => {
+  const { call, task } = await recordsApi(15);
+  const mountOf = async (options: object) =>
+    (await call('POST', '/stacks', { compose: file(), ...options })).mounts.find(
+      ({ service }: { service: string }) => service === 'db',
+    );
+  expect(await mountOf({ replication: 'none', dryRun: true })).toMatchObject({ survives: true, reason: 'backed up' });
+  expect(await mountOf({})).toMatchObject({ survives: true, reason: 'replicated, backed up' });
+  expect(task('shop-db').spec.replication).toEqual({ copies: 2, minCopies: 1 });
 });
 
 it('calls only the mounts of replicated data replicated', () => {

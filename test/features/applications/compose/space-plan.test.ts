@@ -22,6 +22,7 @@ const service = (name: string, fields: object = {}) => ({
 /** n1, n2 and n3 with empty disks of these sizes. */
 async function cluster(...diskBytes: number[]) {
   const api = await recordsApi();
+  await api.call('PUT', '/cluster/settings', { replication: 'none' });
   const facts = diskBytes.map((size, i) => [
     `n${i + 1}`,
     { resources: { diskBytes: size, canReplicate: true }, load: { diskUsedBytes: 0 } },

@@ -27,7 +27,11 @@ it('a new holder stays replicated, with the settings that the next deployment gi
   await call('POST', '/stacks', { compose: file(service('web')), replication: 'sync' });
   const { tasks } = stackFromText({ compose: file(service('tool'), service('web')) });
   const documents = tasks.map(({ document }) => withoutOwnReplication(document));
-  const api = { driver: { peer: { state: () => state } }, admit: (spec: unknown) => spec } as ApiContext;
+  const clusterView = () => ({ state, facts: new Map(), isAlive: () => true });
+  const api = {
+    driver: { peer: { state: () => state }, clusterView },
+    admit: (spec: unknown) => spec,
+  } as unknown as ApiContext;
   const change = { stack: 's', specs: documents.map((document) => parseTask(api, document)), remove: [] };
   const owner = (await planRegrouping(api, { locate: async () => new Map() } as never, change, documents))?.specs[0];
   expect(owner?.replication).toEqual(task('s-web').spec.replication);

@@ -89,7 +89,7 @@ it('runs the example without a warning, and every mount survives', () => {
   expect(tasks.flatMap(({ spec }) => (spec.group ? spec.service : []))).toEqual(['app', 'worker']);
   expect(
     tasks
-      .filter(({ spec }) => spec.replication)
+      .filter(({ spec }) => spec.backup)
       .map(({ spec }) => spec.name.replace(/^[a-z]+-/, ''))
       .sort(),
   ).toEqual(['app.volumes', 'db', 'redis']);

@@ -139,7 +139,7 @@ describe('a reboot', { timeout: 60_000 }, () => {
     },
   );
 
-  test('lets such a task start without its data only when it is cancelled', async () => {
+  test('that is cancelled does not let such a task start without its data', async () => {
     const site = new Site(3);
     const { holder, startsAtHome, waiting } = await withTask(site, { ...makeSpec('db', true), ...LOCAL });
     holder.behaviour = 'stays-off';
@@ -149,7 +149,7 @@ describe('a reboot', { timeout: 60_000 }, () => {
     expect([startsAtHome, waiting()]).toEqual([[], expect.stringContaining('not back from its reboot')]);
     await cancel(site);
     await site.wait(10_000);
-    expect(startsAtHome).toEqual([false]);
+    expect([startsAtHome, waiting()]).toEqual([[], expect.stringContaining('the only copy of its volumes')]);
   });
 });
 

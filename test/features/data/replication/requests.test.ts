@@ -11,6 +11,7 @@ import { taskSpec } from '#test/model/fixtures.ts';
 
 const DB = { name: 'db', image: 'postgres:17', volumes: ['data:/data'] };
 const TWO = { copies: 2, minCopies: 1 };
+const NONE = { replication: 'none' };
 const REPLICATED: Partial<TaskSpec> = { replication: TWO, backup: POLICY, onPartition: 'stop' };
 
 /** The task `db`, assigned to n1 unless it waits for a group. */
@@ -67,7 +68,7 @@ describe('an update', () => {
   });
 
   it('that adds or removes replication replaces the replica', async () => {
-    const { apply, db } = await running();
+    const { apply, db } = await running(NONE);
     await apply({ replication: 'sync' });
     expect(taskAt(db(), 0)).toMatchObject({ specVersion: 2, spec: { replication: TWO } });
     await apply({ replication: 'none' });
@@ -92,7 +93,7 @@ describe('an update', () => {
 });
 
 describe('a rollback', () => {
-  it.each([{}, { volumes: [] }])('keeps replication that revision %j did not have', async (first) => {
+  it.each([NONE, { volumes: [] }])('keeps replication that revision %j did not have', async (first) => {
     const { apply, rollBack, db } = await running(first);
     await apply({ image: 'postgres:18', replication: 'sync' });
     expect(rollBack(1)).toEqual({ ok: true });
@@ -115,10 +116,8 @@ describe('a rollback', () => {
 });
 
 describe('a new task', () => {
-  it("gets the cluster's default if it has backups and can be replicated", async () => {
-    const { call, task, apply } = await running();
-    await call('PUT', '/cluster/settings', { replication: 'sync' });
-    expect(await apply()).toMatchObject({ changed: false });
+  it('is replicated if it has volumes, unless its document or the cluster rules that out', async () => {
+    const { call, task } = await recordsApi();
     let count = 0;
     const create = async (fields: object) =>
       task((await call('POST', '/tasks', { ...DB, name: `t${count++}`, ...fields })).name).spec;
@@ -127,12 +126,15 @@ describe('a new task', () => {
     for (const fields of [
       { replication: 'none' },
       { volumes: [] },
+      { volumes: [], backup: '5s' },
       { backup: 'off' },
       { backup: { what: 'layer' } },
       { onPartition: 'keep' },
-      { group: 'db' },
+      { group: 't0' },
     ])
       expect(await create(fields)).not.toHaveProperty('replication');
+    await call('PUT', '/cluster/settings', { replication: 'sync' });
+    expect(await create({ volumes: [], backup: '5s' })).toMatchObject({ replication: TWO });
     await call('PUT', '/cluster/settings', { replication: 'none' });
     expect(await create({})).not.toHaveProperty('replication');
   });
@@ -140,7 +142,7 @@ describe('a new task', () => {
   it('is the same task when its submission is repeated after the default has changed', async () => {
     const { call } = await recordsApi();
     await call('POST', '/tasks?id=once', DB);
-    await call('PUT', '/cluster/settings', { replication: 'sync' });
+    await call('PUT', '/cluster/settings', { replication: 'none' });
     expect(await call('POST', '/tasks?id=once', DB)).toMatchObject({ status: 'accepted' });
   });
 
@@ -153,14 +155,13 @@ describe('a new task', () => {
     expect(db().spec.replication).toEqual({ copies: 3, minCopies: 1 });
   });
 
-  it('is warned of writable host paths and of too few machines', async () => {
+  it('is warned of too few machines', async () => {
     const { call } = await recordsApi();
     const warnings = async (name: string, fields: object) =>
       (await call('POST', '/tasks', { name, image: 'a', ...fields })).warnings;
     expect(await warnings('a', { replication: 'sync', binds: ['/srv:/srv:ro'] })).toBeUndefined();
     expect(await warnings('b', { binds: ['/srv:/srv'] })).toBeUndefined();
     expect(await warnings('c', { replication: { copies: 3, minCopies: 3 }, binds: ['/srv:/srv'] })).toEqual([
-      expect.stringContaining('does not cover /srv'),
       expect.stringContaining('needs 3 machines, but 2 can hold a copy, so its writes wait'),
     ]);
   });
@@ -168,12 +169,12 @@ describe('a new task', () => {
 
 describe('the convert route', () => {
   it('changes nothing else, and nothing at all in a dry run', async () => {
-    const { convert, db } = await running({ env: { A: 'b' }, stack: 'shop' });
+    const { convert, db } = await running({ ...NONE, env: { A: 'b' }, stack: 'shop' });
     const before = db().spec;
     expect(await convert('sync', '?dryRun=true')).toMatchObject({ action: 'convert', machines: 2 });
     expect(db().spec).toEqual(before);
     await convert('sync');
-    expect(db().spec).toEqual({ ...before, replication: TWO });
+    expect(db().spec).toEqual({ ...before, noReplication: undefined, replication: TWO });
     await convert('none');
     expect(db().spec).toStrictEqual(before);
   });

@@ -6,8 +6,8 @@ import type { MountView, PlanView } from '../plan/view.ts';
 
 const IN_A_FAILOVER: Readonly<Record<MountView['fate'], string>> = {
   replicated: 'follows, with every flushed write',
-  'backed up': 'follows, as of its last backup',
-  'not backed up': 'starts empty',
+  'backed up': 'the service waits for its machine, unless replication is none',
+  'not backed up': 'the service waits for its machine, unless replication is none',
   copied: 'is on every machine',
   shared: 'the service starts where this path exists',
   pinned: 'the service waits for this machine',

@@ -237,7 +237,7 @@ async function differencesOf(plan: Plan, program: string): Promise<string[]> {
         ]
       : []),
     ...(hasData && !machines[0]?.canReplicate
-      ? ['this machine cannot replicate volumes (see task-org doctor), so a failover returns to the last backup']
+      ? ['this machine cannot replicate volumes (see task-org doctor), so services with data wait for it if it fails']
       : []),
     ...(hasData && machines.length === 1
       ? ['this is the only machine; the data gets its copies when others join']

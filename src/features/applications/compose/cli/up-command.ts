@@ -55,10 +55,10 @@ export function upCommand(compose: Command): void {
     .addOption(storageOption())
     .option('--binds-on <node>', 'the machine whose files in writable host paths count, where that is unclear')
     .addOption(
-      new Option('--replication <mode>', 'for services with data and no setting of their own').choices([
-        'sync',
-        'none',
-      ]),
+      new Option(
+        '--replication <mode>',
+        'for services without a setting of their own; none fails over from the last backup',
+      ).choices(['sync', 'none']),
     )
     .option('--delete-files', 'deliver relative binds even if that deletes many files, or brings older ones')
     .option('--use-project <path>', "replace a bind's whole mount by the project's files (repeatable)", collect, [])

@@ -2,14 +2,13 @@ import { hasCode, toTaskOrgError } from '#model/errors.ts';
 import { allowCommand, requiredGrants } from '#model/host-access.ts';
 import { print, printTable, printWarnings } from '#terminal/output.ts';
 import { type AllowNeeds, describeNeeds } from '#features/applications/host-access/client.ts';
-import { recoveryPointWarnings } from '../core/recovery-points.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import type { StackDraft } from '../translate/stack.ts';
 import type { ImagePlan } from './images-for-up.ts';
 import type { UpFlags } from './up-flags.ts';
 import { preferringView, socketWarnings } from '#model/task-socket-view.ts';
-import { withShareVerdicts } from '../translate/shares.ts';
+import { withClusterVerdicts } from '../translate/mount-verdicts.ts';
 
 /** `allowLists`: absent if they cannot be read. */
 export type Preview = DeployView & {
@@ -48,14 +47,13 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
     steps,
     warnings: [
       `${toTaskOrgError(error).message}; this is the plan for an empty cluster`,
-      ...recoveryPointWarnings(tasks.map(({ spec }) => spec)),
       ...tasks.flatMap(({ spec }) => socketWarnings(preferringView(spec))),
     ],
   };
 }
 
 export function printPlan(plan: Preview, draft: StackDraft, images: ImagePlan, flags: UpFlags): void {
-  const mounts = withShareVerdicts(draft.mounts, plan);
+  const mounts = withClusterVerdicts(draft.mounts, plan);
   const allow = [...new Set(draft.tasks.flatMap(({ spec }) => requiredGrants(preferringView(spec))))];
   printAllWarnings(plan.warnings);
   const refusal = plan.blocked === undefined ? [] : [`up would refuse this plan: ${plan.blocked}`];

@@ -53,7 +53,8 @@ export function planDeployment(
       changed.length > 0 &&
       changed.every(
         (field) =>
-          field === 'expose' || field === 'domains' || (field === 'binds' && task && sameReplicas(task.spec, spec)),
+          ['expose', 'domains', 'noReplication', 'noBackup'].includes(field) ||
+          (field === 'binds' && task && sameReplicas(task.spec, spec)),
       )
     );
   const replaced = new Set(direct.filter(isReplaced).map(({ spec }) => spec.name));

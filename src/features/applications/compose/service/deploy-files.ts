@@ -13,7 +13,7 @@ import { stackNetwork } from '../core/stack-networks.ts';
 import type { DeployFiles, StoredProject } from '../files-schemas.ts';
 import { stacks, stackTasks } from '../model.ts';
 import type { ComposeText, DeployRequest, DeployView, FilesDeployed } from '../schemas.ts';
-import { withShareVerdicts } from '../translate/shares.ts';
+import { withClusterVerdicts } from '../translate/mount-verdicts.ts';
 import type { composeReaders } from '../worker.ts';
 import { deploy, type Handover } from './deploy.ts';
 import { resolveSpecs } from './specs.ts';
@@ -212,7 +212,7 @@ async function deployStored(
     ...result,
     changed: result.changed || (!options.dryRun && basis.basis !== undefined && revision !== before),
     warnings: [...warnings, ...result.warnings],
-    mounts: withShareVerdicts(stack.mounts, result),
+    mounts: withClusterVerdicts(stack.mounts, result),
     revision,
     unsetVariables: [...stack.unsetVariables.keys()],
   };

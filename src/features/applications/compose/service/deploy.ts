@@ -1,7 +1,7 @@
 import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
-import { dataLocation, dataSetLocation } from '#core/state/data-location.ts';
+import { dataLocation } from '#core/state/data-location.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
@@ -31,12 +31,12 @@ import {
   withMoves,
 } from '../core/deploy-options.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
-import { holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
+import { failoverOf, holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
 import { revisionRefusal } from '../core/revisions.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { withJoinedDockerNetworks } from './docker-networks.ts';
 import { withImportedImageVolumes } from './imported-volumes.ts';
-import { dataOwnersOf, stacks, stacksWithData, stackTasks } from '../model.ts';
+import { stacks, stacksWithData, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
@@ -146,10 +146,9 @@ export async function deploy(
   warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
   const endsHistory = lostWithSpecs(peer.state(), specs, api.clock.wall());
   warnings.push(...endsHistory, ...trashedDataWarnings(peer.state(), plan.steps));
-  if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {
     const untouched = deployed.filter((spec) => !plan.steps.some((step) => step.spec.name === spec.name));
-    warnings.push(...recoveryPointWarnings([...specs, ...untouched]));
+    warnings.push(...recoveryPointWarnings(peer.state(), [...specs, ...untouched]));
   }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
   warnings.push(...outdated, ...deferred, ...sharing.warnings, ...hostPaths.warnings);
@@ -196,6 +195,7 @@ export async function deploy(
     fields: [...fields],
     ...(action === 'update' && !sameReplicas(task.spec, spec) && { replaces: true }),
     hasImage: spec.imagePins !== undefined,
+    ...(holdsData(spec) && { failover: failoverOf(peer.state(), spec) }),
     ...(request.imageIds?.[spec.service ?? ''] !== undefined && { pinnedImage: imageFor(spec, process.arch) }),
     ...(action !== 'remove' && spec.imagePins?.some(({ held }) => held) && { imageHeld: true }),
   }));
@@ -326,21 +326,6 @@ function expectLastMachine({ driver: { peer } }: ApiContext, name: string): void
       hint: `nothing was changed; deploy again once that machine is back or ${name} runs on another (task-org start ${name})`,
     },
   );
-}
-
-/** Until every machine is upgraded, replication does not follow a volume to another task. */
-function endedReplication(state: ClusterState, stack: string, steps: readonly PlanStep[]): string[] {
-  const former = dataOwnersOf(state, stack).find(
-    (name) =>
-      dataSetLocation(state, dataSetOf(name, 0)).kind === 'replicated' &&
-      !steps.some(({ spec }) => spec.name === name && spec.backup),
-  );
-  if (former === undefined) return [];
-  return steps
-    .filter(({ action, spec }) => action === 'create' && spec.backup !== undefined && spec.replication === undefined)
-    .map(
-      ({ spec }) => `${spec.name} is not replicated, although ${former} was; to change that, add --replication sync`,
-    );
 }
 
 /** Throws, except in a dry run, which still shows its plan. */

@@ -1,6 +1,5 @@
 import { dataSetLocation } from '#core/state/data-location.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -85,7 +84,7 @@ export async function planRegrouping(
   const replaced = (name: string): boolean => change.remove.includes(name) || formerOwners.includes(name);
   const others = stopped.filter((task) => !isIn(change.specs, task) && !replaced(task.spec.name));
   const specs = [
-    ...change.specs.map((spec, i) => inheritReplication(state, spec, documents[i], moves)),
+    ...change.specs.map((spec, i) => inheritReplication(api, spec, documents[i], moves)),
     ...others.map(({ spec }) => regrouped.find(({ name }) => name === spec.name) ?? spec),
   ];
   const keepStopped = others
@@ -99,13 +98,17 @@ export async function planRegrouping(
 }
 
 /** Data stays replicated until a document says `none`, also under another task. */
-function inheritReplication(state: ClusterState, spec: TaskSpec, document: unknown, moves: readonly Move[]): TaskSpec {
+function inheritReplication(api: ApiContext, spec: TaskSpec, document: unknown, moves: readonly Move[]): TaskSpec {
+  const view = api.driver.clusterView();
+  const { state } = view;
   const source = moves.find(
     ({ from, to }) =>
       to === spec.name &&
       (taskNamed(state, from)?.spec.replication ?? dataSetLocation(state, dataSetOf(from, 0)).kind === 'replicated'),
   )?.from;
-  if (source === undefined || spec.replication !== undefined) return spec;
-  const inherited = withDefaultReplication(state, { ...spec, name: source }, document, taskNamed(state, source)?.spec);
+  const { replication, ...plain } = spec;
+  const isDefault = !taskNamed(state, spec.name)?.spec.replication && isRecord(document) && !document.replication;
+  if (source === undefined || (replication !== undefined && !isDefault)) return spec;
+  const inherited = withDefaultReplication(view, { ...plain, name: source }, document, taskNamed(state, source)?.spec);
   return withDefaultRetention(state, { ...inherited, name: spec.name }, document);
 }

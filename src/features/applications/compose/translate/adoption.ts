@@ -11,9 +11,10 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
   if (choices === undefined) return project;
   const { model, services } = project;
   const { priority } = choices;
+  const backup = model['x-task-org']?.backup ?? undefined;
   const defaults = {
     loopbackOnEveryMachine: true,
-    ...(choices.replication && { replication: 'sync' }),
+    ...(choices.replication && (backup === undefined || asksForBackup(backup)) && { replication: 'sync' }),
     ...(priority && { priority }),
   };
   model['x-task-org'] = { ...defaults, ...model['x-task-org'] };
@@ -31,8 +32,9 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
     if (owner === undefined) continue;
     const { backup: own, ...rest } = owner['x-task-org'] ?? {};
     const given = own ?? model['x-task-org'].backup ?? undefined;
-    // Replication needs backups. The default above must not reach a service without them.
-    if (choice === 'off' && own == null) owner['x-task-org'] = { ...rest, backup: 'off', replication: 'none' };
+    // Replication needs backups. Without either, the service waits for its machine.
+    const { replication: _replication, ...unreplicated } = rest;
+    if (choice === 'off' && own == null) owner['x-task-org'] = { ...unreplicated, backup: 'off' };
     else if (choice !== 'off' && (given === undefined || asksForBackup(given))) {
       const policy = isRecord(given) ? given : given === undefined ? {} : { every: given };
       owner['x-task-org'] = { ...rest, backup: { history: choice, ...policy } };

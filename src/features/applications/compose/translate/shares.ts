@@ -1,9 +1,7 @@
 import { isAbsolute } from 'node:path';
 import { SHARE_TYPES, type Share } from '#model/task-container.ts';
-import type { MountPlan } from '#features/data/project-volumes/document.ts';
 import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
-import type { DeployView } from '../schemas.ts';
 
 // Translates volumes with `driver_opts` of the local driver. No message may quote `o`, which can hold a password.
 
@@ -69,11 +67,3 @@ export function shareOf(project: Volumes, mount: Mount): { share: Share; passwor
   };
   return { share, ...(password && { password }) };
 }
-
-/** Only the cluster can tell which binds are on shares, so its verdicts replace those made from the files. */
-export const withShareVerdicts = (mounts: MountPlan['verdicts'], { shares = [] }: Pick<DeployView, 'shares'>) =>
-  mounts.map((mount) => {
-    const { survives, reason } =
-      shares.find((one) => one.service === mount.service && one.target === mount.target) ?? mount;
-    return { ...mount, survives, reason };
-  });

@@ -11,7 +11,7 @@ import { checkKindsFit } from './mount-kinds.ts';
 import { sortMounts, withTiedReaders } from './mounts.ts';
 import { taskNameOf } from './names.ts';
 import { joinedServices, namespaceFields } from './namespaces.ts';
-import { asksForReplication, decidingMember, replicationOf } from './replication.ts';
+import { decidingMember, replicationOf } from './replication.ts';
 import { type Fields, replicasOf, serviceFields } from './service.ts';
 import { checkSupport } from './support.ts';
 import { isSocketBind } from '#model/task-socket-view.ts';
@@ -22,8 +22,8 @@ import { deviceHostOf } from './devices.ts';
 export interface StackDraft {
   /** Each after its dependencies. Tasks without a `service` hold the shared volumes of a group. */
   readonly tasks: readonly { readonly document: Fields; readonly spec: TaskSpec }[];
-  /** Whether each mount survives the loss of its machine. */
-  readonly mounts: MountPlan['verdicts'];
+  /** Whether each mount survives the loss of its machine. `unreplicatedIn`: the task that holds it, unless the file replicates that. */
+  readonly mounts: (MountPlan['verdicts'][number] & { readonly unreplicatedIn?: string })[];
   readonly holdings: MountPlan['holdings'];
 }
 
@@ -155,23 +155,20 @@ export function translateProject(project: Project, plan = planMounts(project, se
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
   }
   diagnostics.throwErrors();
-  if (asksForReplication(project.model['x-task-org']?.replication) && !tasks.some(({ spec }) => spec.replication))
-    diagnostics.warn(
-      diagnostics.locate(project.model, 'services'),
-      "replication reaches no service; mount a volume, or set x-task-org.replication on a service with an image's VOLUME",
-    );
   const specs = tasks.map(({ spec }) => spec);
-  const isReplicated = ({ service, target }: MountPlan['verdicts'][number]): boolean => {
+  const holderOf = ({ service, target }: MountPlan['verdicts'][number]): TaskSpec | undefined => {
     const { group: holder = taskNameOf(project.name, service), volumes = [] } = plan.fields.get(service) ?? {};
     const name = volumes.find(({ path }) => path === target)?.name;
-    return (
-      plan.holdings.some(({ task, volume, backedUp }) => backedUp && task === holder && volume === name) &&
-      specs.some((spec) => spec.name === holder && spec.replication !== undefined)
+    const isBackedUp = plan.holdings.some(
+      ({ task, volume, backedUp }) => backedUp && task === holder && volume === name,
     );
+    return isBackedUp ? specs.find((spec) => spec.name === holder) : undefined;
   };
-  const described = withTiedReaders(mounts, specs).map((mount) =>
-    isReplicated(mount) ? { ...mount, reason: `replicated, ${mount.reason}` } : mount,
-  );
+  const described = withTiedReaders(mounts, specs).map((mount) => {
+    const holder = holderOf(mount);
+    if (holder?.replication !== undefined) return { ...mount, reason: `replicated, ${mount.reason}` };
+    return holder === undefined ? mount : { ...mount, unreplicatedIn: holder.name };
+  });
   return { tasks, mounts: described, holdings: plan.holdings };
 }
 

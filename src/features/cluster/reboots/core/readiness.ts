@@ -110,7 +110,7 @@ export function imagesMissingElsewhere(
   view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>,
   node: NodeId,
 ): MissingImage[] {
-  const { losses } = whatIf({ ...view, voters: [], hasMajorityWithout: () => true }, node);
+  const { losses } = whatIf({ ...view, isPlanned: true, voters: [], hasMajorityWithout: () => true }, node);
   const missing = losses.flatMap(({ task: { spec }, to: on }) => {
     const facts = on && spec.runtime === 'docker' ? view.facts.get(on) : undefined;
     const image = facts && normalizeImage(imageFor(spec, facts.arch));
@@ -133,7 +133,7 @@ export function rebootCost(ctx: ControllerContext, node: NodeId): { awaited: str
   }
   // With fewer than three voters, a voter hands its vote over before it stops.
   const { losses, yields, hasMajority } = whatIf(
-    { ...ctx, voters, ...(voters.length < 3 && { hasMajorityWithout: () => true }) },
+    { ...ctx, isPlanned: true, voters, ...(voters.length < 3 && { hasMajorityWithout: () => true }) },
     node,
   );
   if (!hasMajority) return { awaited: 'a majority of voters that does not depend on it; see task-org cluster status' };

@@ -45,7 +45,8 @@ async function admit(api: ApiContext, draft: Draft): Promise<Configuration> {
   const state = api.driver.peer.state();
   const stored = await storeValues(api, draft.name, { tasks: [], values }, true);
   const entities = draft.entities.map(({ path: _path, outputDocument: _output, document, ...entity }) => {
-    const replicated = withDefaultReplication(state, entity.spec, document, taskNamed(state, entity.spec.name)?.spec);
+    const before = taskNamed(state, entity.spec.name)?.spec;
+    const replicated = withDefaultReplication(api.driver.clusterView(), entity.spec, document, before);
     const spec = withQuickStart(withDefaultRetention(state, replicated, document));
     const files = SECRET_KINDS.flatMap((kind) => {
       const references = spec[`${kind}s`]?.map((one) => {

@@ -35,6 +35,7 @@ import { expectOwnData } from './own-data.ts';
 import { restoreMoved } from './restore-moved.ts';
 import { restoreSlot } from './restore-slot.ts';
 import { verifySet } from './verify.ts';
+import { withoutDefaultBackup } from '#core/state/default-protection.ts';
 
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
@@ -136,7 +137,7 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
     ),
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const { backup: _backup, ...spec } = task.spec;
+      const { backup: _backup, noBackup: _noBackup, ...spec } = task.spec;
       expectOwnData(task);
       const backup = policyOf(ctx, task.spec, request.body);
       if (
@@ -148,7 +149,7 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
         throw new TaskOrgError('invalid_input', `backup: ${spec.name} has no volume to back up`, {
           hint: "add volumes: ['data:/data'], or use --what layer; an image's own volumes are known once the task has run",
         });
-      const changed = backup === undefined ? spec : { ...spec, backup };
+      const changed = backup === undefined ? withoutDefaultBackup(peer.state(), spec) : { ...spec, backup };
       const warnings = lostWithSpecs(peer.state(), [changed], ctx.clock.wall());
       const done = await proposeOrThrow(ctx, `backup of ${spec.name}`, {
         type: 'task.update',

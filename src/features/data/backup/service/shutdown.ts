@@ -80,7 +80,7 @@ class SlotDeparture {
   /** The machine that would take the slot once this one is off. Null if it would wait, or is no longer assigned here. */
   #successor(): NodeId | null {
     const { driver } = this.#ctx;
-    const { losses } = whatIf(whatIfView(driver), driver.peer.self);
+    const { losses } = whatIf({ ...whatIfView(driver), isPlanned: true }, driver.peer.self);
     return losses.find(({ task, slot }) => task.id === this.#of.task.id && slot === this.#of.slot.slot)?.to ?? null;
   }
 

@@ -3,6 +3,7 @@ import { dataSetsOf } from '#core/state/apply-data.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { newestBackup } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { type FieldIssue, TaskOrgError } from '#model/errors.ts';
 import { checkValue } from '#model/schema-check.ts';
 import { coerceValue } from '#model/schema-coerce.ts';
@@ -11,6 +12,7 @@ import { readReplication, replicationDocumentOf } from '#model/task-document-rep
 import { TaskDocument } from '#model/task-document-schema.ts';
 import {
   historyIssues,
+  PROTECTION_VERSION,
   REPLICATED_BACKUP_EVERY_MS,
   replicationIssues,
   ReplicationPolicy,
@@ -58,7 +60,7 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
       const spec = convertedSpec(ctx, before, request.body);
       const { name, replication } = spec;
       const converts = (before.replication === undefined) !== (replication === undefined);
-      const action = converts ? 'convert' : sameValue(before.replication, replication) ? 'unchanged' : 'adjust';
+      const action = converts ? 'convert' : sameValue(before, spec) ? 'unchanged' : 'adjust';
       const space = request.query.dryRun ? await planSpace(ctx, [{ before, spec }]) : [];
       if (action !== 'unchanged' && request.query.dryRun !== true)
         await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...metaOf(ctx), taskId: id, spec });
@@ -87,7 +89,9 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
 const sizeOf = ({ replication }: TaskSpec): number => replication?.sizeBytes ?? Number.POSITIVE_INFINITY;
 
 /** Settings that the request omits keep their values. */
-function convertedSpec(ctx: ApiContext, { replication: current, ...spec }: TaskSpec, body: unknown): TaskSpec {
+function convertedSpec(ctx: ApiContext, before: TaskSpec, body: unknown): TaskSpec {
+  const { replication: current, noReplication: _noReplication, noBackup, ...spec } = before;
+  const state = ctx.driver.peer.state();
   const request = coerceValue(ConvertRequest, body) as Static<typeof ConvertRequest>;
   const issues = checkValue(ConvertRequest, request);
   throwIssues(spec, issues);
@@ -97,9 +101,9 @@ function convertedSpec(ctx: ApiContext, { replication: current, ...spec }: TaskS
   throwIssues(spec, issues);
   if (replication === undefined) {
     throwIssues(spec, historyIssues(spec));
-    return spec;
+    const isStored = clusterSupports(state, PROTECTION_VERSION);
+    return { ...spec, ...(isStored && { noReplication: true }), ...(noBackup && { noBackup }) };
   }
-  const state = ctx.driver.peer.state();
   expectReplicationSupported(state);
   const backup = { ...DEFAULT_BACKUP, everyMs: REPLICATED_BACKUP_EVERY_MS };
   const backedUp = spec.backup === undefined ? withDefaultRetention(state, { ...spec, backup }, {}) : spec;

@@ -13,6 +13,8 @@ import { replicationWarnings } from './warnings.ts';
 import { replicationProblems, summarizeReplication } from '../text.ts';
 import type { ReplicationView } from '#services/api/schemas-data.ts';
 import { isThere } from '#services/api/task-data.ts';
+import { whyNotReplicated } from '../core/conversions.ts';
+import type { ClusterState } from '#core/state/types.ts';
 
 type StatusesBySet = ReplicationSources['statuses'];
 type Sight = Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
@@ -35,11 +37,15 @@ export const replicationViews = (peer: Sight, volumes: VolumeStatuses): ViewHook
     return owner && owner.spec.replication === undefined ? NO_STATUSES : await askPrimaries(peer, volumes);
   },
   slotFields: (task, slot, statuses = NO_STATUSES) => replicationField(replicationSources(peer, statuses), task, slot),
+  taskFields: () => (task) => {
+    const notReplicated = whyNotReplicated({ state: peer.state(), facts: peer.facts() }, task);
+    return notReplicated === undefined ? {} : { notReplicated };
+  },
   whyFields: (task, rejections, statuses = NO_STATUSES) => {
     const replication = explainReplication(replicationSources(peer, statuses), task, rejections);
     return replication.length > 0 ? { replication } : {};
   },
-  warnings: (spec, others) => replicationWarnings(peer, spec, others),
+  warnings: (spec) => replicationWarnings(peer, spec),
   metrics: async () => {
     if (replicatedVolumes.all(peer.state()).size === 0) return '';
     const { replicationMetrics } = await import('./metrics.ts');
@@ -67,6 +73,9 @@ export const replicationSources = (peer: Sight, statuses: StatusesBySet): Replic
   statuses,
 });
 
+const isAlone = ({ peers }: ClusterState): boolean =>
+  [...peers.values()].filter(({ witness }) => !witness).length === 1;
+
 /** The `replication` field of a slot or a volume; nothing without replication. */
 function replicationField(
   sources: ReplicationSources,
@@ -85,6 +94,7 @@ function replicationField(
       inSync: inSync.map(name),
       catchingUp: catchingUp.map(({ node, percent }) => ({ node: name(node), percent })),
       connecting: connecting.map(({ node, error }) => ({ node: name(node), error: withNames(sources.state, error) })),
+      ...(isAlone(sources.state) && { isAlone: true }),
       ...(status && {
         stalledMs: status.stalledMs,
         error: status.error,

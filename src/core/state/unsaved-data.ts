@@ -1,0 +1,57 @@
+import { dataSetOf } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import type { NodeId } from '#model/ids.ts';
+import type { TaskRecord } from '#model/records.ts';
+import { PROTECTION_VERSION } from '#model/task-replication.ts';
+import { shortId } from '#model/terminal-text.ts';
+import { lastHolder } from './apply-slots.ts';
+import { dataLocation, dataSetLocation } from './data-location.ts';
+import { isReplicationOff, ownsLastingVolumes } from './default-protection.ts';
+import { peerName } from './peer-name.ts';
+import { replicatedVolumes } from './replicated-volumes.ts';
+import type { ClusterState, TaskSlot } from './types.ts';
+
+// Volumes that are not replicated have their newest writes on one machine. Unless the owner has chosen a failover from a backup,
+// the slot continues only there, or after a hand-over with a final backup.
+
+/** Whether the slot must not go back to a backup, or start without its volumes. */
+export function keepsEveryWrite(state: ClusterState, task: TaskRecord, slot: number): boolean {
+  const { name, backup, replication } = task.spec;
+  if (replication === undefined ? !ownsLastingVolumes(state, task) : !clusterSupports(state, PROTECTION_VERSION))
+    return false;
+  const set = dataSetOf(name, slot);
+  const data = dataSetLocation(state, set);
+  if (data.kind === 'replicated') return false;
+  if (replication === undefined)
+    return !isReplicationOff(state, task.spec) || (backup !== undefined && data.newest === undefined);
+  // The volume is being filled. Only a conversion fills it from anything newer than a backup.
+  const { active, base } = replicatedVolumes.get(state, set) ?? {};
+  return active === undefined && base === undefined && task.update !== undefined;
+}
+
+/** The machine that the slot depends on, because it may have writes that no other machine has. */
+export function machineWithUnsavedData(state: ClusterState, { task, slot }: TaskSlot): NodeId | undefined {
+  if (slot.saved || !keepsEveryWrite(state, task, slot.slot)) return undefined;
+  // With a forced recovery the operator has decided to continue without the missing machines.
+  if (slot.generation.epoch < (state.cluster?.epoch ?? 0)) return undefined;
+  const hasBackups = task.spec.backup !== undefined;
+  // Without backups, only `migrate --without-data` moves it.
+  if (slot.state.kind === 'closed' && (hasBackups ? slot.state.released : slot.state.move)) return undefined;
+  const node = hasBackups ? dataLocation(state, task, slot).places?.ranLast : lastHolder(task, slot);
+  return node !== undefined && state.peers.has(node) ? node : undefined;
+}
+
+/** Why the slot waits for `node`, and how to continue without it. */
+export function describeUnsavedData(state: ClusterState, { task, slot }: TaskSlot, node: NodeId): string {
+  const { name, replicas } = task.spec;
+  const machine = peerName(state, node);
+  const set = dataSetOf(name, slot.slot);
+  const newest = task.spec.backup && dataSetLocation(state, set).newest;
+  if (newest === undefined)
+    return `waits for ${machine}, which has the only copy of its volumes. To start without them: task-org node rm ${machine}`;
+  const time = `${new Date(newest.at).toISOString().slice(0, 19)}Z`;
+  return (
+    `waits for ${machine}, because its volumes are not replicated. To go on from the last backup, without what was written ` +
+    `after ${time}: task-org restore ${replicas > 1 ? set : name} --backup ${shortId(newest.root)}`
+  );
+}
