@@ -34,6 +34,8 @@ const FOUND_BY: Record<VolumeDefect, RegExp> = {
   'rollback-unnoticed': LOST_DATA,
   'bookmark-too-far': LOST_DATA,
   'bookmark-hides-writes': LOST_DATA,
+  'crashed-primary-wins': LOST_DATA,
+  'crash-forgotten': LOST_DATA,
   'damage-ignored': /: (good-block|scrub): /,
   'new-checksums': /: good-block: /,
   'no-window': /: bounded-queue: /,

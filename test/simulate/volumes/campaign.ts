@@ -1,6 +1,6 @@
 import { type Counts, NO_COUNTS } from './counts.ts';
 import type { VolumeDefect } from './defects.ts';
-import { BLOCKS, EXTENT_BLOCKS, PIECE_BLOCKS } from './disk.ts';
+import { BLOCKS, Disk, EXTENT_BLOCKS, PIECE_BLOCKS } from './disk.ts';
 import { injectFaults, LONGEST_FAULT_MS } from './faults.ts';
 import type { Machine } from './machine.ts';
 import type { Mount } from './mount.ts';
@@ -82,6 +82,38 @@ function checkReturn(world: World): void {
   check(comparedPieces <= EXTENT_BLOCKS / PIECE_BLOCKS, 'only-changes', () => `${comparedPieces} pieces were compared`);
 }
 
+/** The primary's disk ignores flushes, loses power and returns at once. One member stays up. The recovery is interrupted at random. */
+function checkIgnoredFlushes(world: World): void {
+  const { rng, oracle, machines } = world;
+  const { primary, replicas } = recover(world);
+  for (const machine of machines) machine.isOfEarlierRelease = false;
+  world.config = { ...world.config, memberWaitMs: RECOVERY_MS };
+  world.isApplicationBusy = true;
+  world.run(rng.next() * 500);
+  const earlier = new Disk(primary.disk);
+  world.run(rng.next() * (rng.pick([100, 2000]) ?? 0));
+  for (const machine of [primary, ...replicas.slice(1).filter(() => rng.next() < 0.5)]) {
+    machine.cutPower();
+    machine.isOn = true;
+  }
+  const blocks = [...earlier.image.cached.keys()];
+  const uncorrupted = blocks.filter((block) => !oracle.corruptedPieces.has(Math.floor(block / PIECE_BLOCKS)));
+  primary.disk.loseWritesSince(earlier, uncorrupted, (replicas[0] as Machine).disk, rng);
+  const interruptions = [
+    () => primary.unmount(),
+    () => primary.killServer(),
+    () => rng.pick([...(primary.mount?.primary?.connections.values() ?? [])])?.reset(),
+  ];
+  for (let left = rng.int(0, 3); left > 0; left--) {
+    world.run(3000, () => primary.mount?.primary?.state !== undefined);
+    world.run(rng.next() * 20 * (world.networkMs + world.diskMs));
+    rng.pick(interruptions)?.();
+  }
+  recover(world);
+  primary.disk.hasLostWrites = false;
+  oracle.checkMembers('acknowledged');
+}
+
 /** Throws if an invariant is violated. */
 export function runSeed(seed: string, defect?: VolumeDefect, print?: (line: string) => void): Counts {
   const world = new World(seed, defect, print);
@@ -93,6 +125,7 @@ export function runSeed(seed: string, defect?: VolumeDefect, print?: (line: stri
   world.run(1000);
   checkScrub(world);
   checkReturn(world);
+  checkIgnoredFlushes(world);
   const { primary, replicas } = recover(world);
   if (world.machines.length > world.copies) {
     // For good: a spare machine has to take its place.

@@ -24,6 +24,8 @@ export class Copy {
   state: CopyState | undefined;
   /** The write that the disk is working on. */
   writing: Write | undefined;
+  /** Its resync is complete, or its recovery as the primary. */
+  hasRecovered = false;
   readonly #machine: Machine;
   readonly #client: CopyClient;
   readonly #early: ToCopy[] = [];
@@ -43,7 +45,8 @@ export class Copy {
       if (machine.diskOperations > 0) return this.#load();
       const { header, marks } = machine.disk.load();
       machine.world.oracle.afterLoad(machine.disk);
-      this.state = createCopy(GEOMETRY, header, marks);
+      this.state = createCopy(GEOMETRY, header, marks, !machine.disk.isClosed);
+      machine.disk.isClosed = false;
       for (const message of this.#early.splice(0)) this.receive(message);
     });
   }
@@ -51,18 +54,25 @@ export class Copy {
   end(): void {
     if (this.#machine.copy !== this) return;
     this.#machine.copy = undefined;
+    const { disk, world } = this.#machine;
+    const isRecovered = this.hasRecovered || world.defect === 'crash-forgotten';
+    if (this.state !== undefined) disk.isClosed = isRecovered || !this.state.hasCrashed;
     this.#client.ended();
   }
 
   receive(message: ToCopy): void {
     const { defect } = this.#machine.world;
     if (this.state === undefined) return void this.#early.push(message);
+    if (message.type === 'flush' && message.period > 0 && !this.#client.isLocal) this.hasRecovered = true;
     if (defect === 'early-ack' && message.type === 'flush' && !this.#client.isLocal && message.checkpoint > 0)
       if (message.period === this.state.header.period && this.state.syncing === undefined)
         return this.#client.reply({ type: 'flushed', count: 1 });
     const isForged = defect === 'old-term-accepted' && message.type === 'hello' && !this.#client.isLocal;
     const term = isForged ? Math.max(message.term, this.state.header.term) : 0;
-    this.#post({ type: 'message', message: isForged ? { type: 'hello', term } : message });
+    if (isForged) return this.#post({ type: 'message', message: { type: 'hello', term } });
+    const ignoresCrash = this.#machine.isOfEarlierRelease || defect === 'crashed-primary-wins';
+    const understood = message.type === 'hello' && ignoresCrash ? { ...message, recoversFrom: undefined } : message;
+    this.#post({ type: 'message', message: understood });
   }
 
   #post(event: CopyEvent): void {

@@ -18,6 +18,8 @@ export const NO_COUNTS = {
   resumedResyncs: 0,
   /** Writes that did not wait for marks which were being saved. */
   markedAhead: 0,
+  /** Pieces that a crashed primary took from a member that had not crashed. */
+  adoptedPieces: 0,
   healedBlocks: 0,
   moves: 0,
   powerCuts: 0,

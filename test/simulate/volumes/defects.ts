@@ -15,6 +15,8 @@ export const VOLUME_DEFECTS = {
   'full-resync': 'a returning copy is compared in full',
   'bookmark-too-far': 'a resync continues one extent after its bookmark',
   'bookmark-hides-writes': 'a resync skips extents below its bookmark that were written since',
+  'crashed-primary-wins': 'a primary that has crashed overwrites a member that has not',
+  'crash-forgotten': 'a copy counts as closed cleanly although its recovery was interrupted',
   'late-tick': 'the primary is woken a second late',
 } as const;
 export type VolumeDefect = keyof typeof VOLUME_DEFECTS;

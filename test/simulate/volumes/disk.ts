@@ -65,6 +65,10 @@ export class Disk {
   readonly checksums: (number | undefined)[];
   /** It was wiped or rolled back, and has not been complete since. */
   isReplaced = false;
+  /** It ignored flushes and then lost power, so it is not judged until it has recovered. */
+  hasLostWrites = false;
+  /** The copy was closed cleanly. */
+  isClosed = false;
 
   /** An empty disk, or a snapshot of what is durable on `from`. */
   constructor(from?: Disk) {
@@ -101,6 +105,18 @@ export class Disk {
       if (period >= header.checkpoint && !isCovered(header.bookmark, [extent, period]))
         this.checksums.fill(undefined, extent * EXTENT_BLOCKS, (extent + 1) * EXTENT_BLOCKS);
     return { header, marks };
+  }
+  /** After a power cut: takes the header from an earlier state, and some of the given blocks and of the marks that `other` has too. */
+  loseWritesSince(earlier: Disk, blocks: readonly number[], other: Disk, rng: Rng): void {
+    const share = rng.pick([0.5, 1]) ?? 1;
+    for (const block of blocks)
+      if (rng.next() < share) this.write(block, earlier.image.read(block), earlier.image.read(block));
+    for (const [extent, period] of earlier.marks.cached.entries())
+      if (rng.next() < share && other.marks.durable[extent] === this.marks.read(extent))
+        this.marks.write(extent, period);
+    this.header.write(0, earlier.header.read(0));
+    for (const file of [this.image, this.marks, this.header]) file.sync();
+    this.hasLostWrites = true;
   }
   cutPower(rng: Rng): void {
     for (const file of [this.image, this.marks, this.header]) file.cutPower(rng);

@@ -19,6 +19,8 @@ export class Machine {
   snapshot = new Disk();
   view: View;
   isOn = true;
+  /** As a replica it answers like 0.8.0, which does not say whether it has crashed. */
+  isOfEarlierRelease: boolean;
   /** When the cluster last heard from it. */
   heardAt = 0;
   slowUntil = 0;
@@ -39,6 +41,7 @@ export class Machine {
     this.world = world;
     this.id = id;
     this.view = world.records.view;
+    this.isOfEarlierRelease = world.rng.next() < 0.2;
   }
 
   onDisk(done: () => void): void {
@@ -79,8 +82,10 @@ export class Machine {
     const writing = this.copy?.writing;
     for (const [block, value, checksum] of writing === undefined ? [] : blocksOf(writing))
       if (this.world.rng.next() < 0.5) this.writeBlock(block, value, checksum);
+    const wasOpen = this.copy?.state !== undefined;
     this.#stopPrimary();
     this.copy?.end();
+    if (wasOpen) this.disk.isClosed = false;
     this.#process++;
     this.diskOperations = 0;
   }

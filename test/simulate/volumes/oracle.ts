@@ -60,7 +60,7 @@ export class Oracle {
     const { inSync, checkpoint } = this.#world.records.volume;
     const isComplete = isPromotable(disk.header.durable[0] ?? disk.header.read(0), checkpoint);
     if (isComplete) disk.isReplaced = false;
-    if (!inSync.includes(id) || disk.isReplaced) return false;
+    if (!inSync.includes(id) || disk.isReplaced || disk.hasLostWrites) return false;
     check(isComplete, 'promotable', () => `the header of member ${id} is behind checkpoint ${checkpoint}`);
     return true;
   }

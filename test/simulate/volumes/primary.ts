@@ -38,7 +38,7 @@ export class Primary {
         const own = {
           marks: this.#copy.state?.marks ?? new Map(),
           own: message,
-          hasCrashed: mount.history === undefined && world.rng.next() < 0.5,
+          hasCrashed: mount.history === undefined && this.#copy.state?.hasCrashed === true,
           damaged: [],
         };
         this.state = createPrimary({ config, term, record, plan: machine.plan(), self, ...own }, world.now);
@@ -63,6 +63,8 @@ export class Primary {
       for (const link of state.links.values())
         if (link.acked > 0 && !state.record.inSync.includes(link.node)) link.acked = state.seq + 1;
     const effects = stepPrimary(state, event, world.now);
+    this.#copy.hasRecovered = state.recovery === 'done';
+    if (event.type === 'written' && state.recovery !== 'done') world.counts.adoptedPieces++;
     if (event.type !== 'tick' || effects.length > 0) world.trace?.(id, { term: this.term, event, effects });
     for (const effect of effects) this.#run(state, effect);
     const at = nextTick(state, world.now) + (world.defect === 'late-tick' ? 1000 : 0);
@@ -127,7 +129,7 @@ export class Primary {
         return machine.onDisk(() => this.post({ type: 'recovered' }));
       case 'give-up':
         check(
-          effect.cause === 'damaged',
+          effect.cause === 'damaged' || machine.disk.hasLostWrites,
           'diverged',
           () => `${machine.id} takes its copy for one that was rolled back`,
         );
@@ -158,7 +160,14 @@ export class Primary {
     const hasRepaired = message.type === 'data' && this.#heal(piece, decode(message.data));
     const ours = { ...disk.digest(piece), ...(world.defect === 'damage-ignored' && { isDamaged: false }) };
     if (message.type === 'data')
-      return void this.post({ type: 'fetched', node, piece, hasRepaired, isDamaged: ours.isDamaged });
+      return void this.post({
+        type: 'fetched',
+        node,
+        piece,
+        data: message.data,
+        hasRepaired,
+        isDamaged: ours.isDamaged,
+      });
     this.#digests.set(`${node} ${piece}`, message);
     this.post({ type: 'compared', node, piece, theirs: message, ours });
   }

@@ -25,7 +25,7 @@ export class World {
   readonly records: Records;
   readonly oracle = new Oracle(this);
   readonly machines: readonly Machine[];
-  readonly config: PrimaryConfig;
+  config: PrimaryConfig;
   readonly copies: number;
   readonly minCopies: number;
   readonly networkMs: number;

@@ -7,6 +7,7 @@ import { onTestFinished } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import type { OpenRequest } from '#features/data/replication/server/control.ts';
 import { copyDir } from '#features/data/replication/server/copy-layout.ts';
+import { LATEST_WRITES_BYTES, LatestWrites } from '#features/data/replication/server/latest-writes.ts';
 import type { PrimaryRunner } from '#features/data/replication/server/primary-runner.ts';
 import { dataSetOf } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -48,6 +49,8 @@ export async function startVolume() {
   const machines = new Map([A, B, C].map((node) => [node, machineOf(node)]));
   const on = (node: NodeId) => machines.get(node) as ReturnType<typeof machineOf>;
   const record = { revision: 1, inSync: [A] as readonly NodeId[], checkpoint: 0 };
+  const latestWrites = Buffer.alloc(LATEST_WRITES_BYTES);
+  let answered: LatestWrites | undefined;
   let term = 0;
   let failed = Promise.withResolvers<void>();
   let runner: PrimaryRunner | undefined;
@@ -78,8 +81,9 @@ export async function startVolume() {
       const request = { ...grant, self, mode, damaged: [], record: { ...record }, plan: planOf(targets) };
       failed = Promise.withResolvers<void>();
       failed.promise.catch(() => {});
-      const unanswered = mode === 'resume' ? { offset: 3 * BLOCK, length: BLOCK } : undefined;
-      const opened: PrimaryRunner = new Runner(await on(self).opener.asPrimary(request, unanswered), request, {
+      const unanswered = { offset: 3 * BLOCK, length: BLOCK };
+      const interrupted = mode === 'resume' ? { unanswered, latestWrites } : undefined;
+      const opened: PrimaryRunner = new Runner(await on(self).opener.asPrimary(request, interrupted), request, {
         offer: async (node: NodeId) => {
           if (!on(node).isOn) throw new Error('it is off');
           const { listener } = on(node);
@@ -99,12 +103,14 @@ export async function startVolume() {
       runner = opened;
       await opened.ready;
       await Promise.race([opened.checkpoint(), failed.promise]);
+      answered = new LatestWrites(latestWrites, term);
     },
     failure: () => failed.promise,
     checkpoint: () => runner?.checkpoint(),
     async write(offset: number, data: Uint8Array | undefined, length = data?.length ?? 0) {
       if (await new Promise((done) => inWholeBlocks(runner).write({ offset, length, data }, done)))
         throw new Error('EIO');
+      answered?.add({ offset, length, data });
       await new Promise<void>((done) => runner?.flush(done));
     },
     async read(offset = 0, length = 4 * BLOCK) {

@@ -178,6 +178,55 @@ describe.skipIf(lacks('linux'))('a damaged copy', () => {
     expect(await volume.read()).toEqual(later);
   });
 
+  /** A loses acknowledged writes within one period, one of them in an extent that it has never marked. */
+  async function loseLastWrites() {
+    const volume = await startVolume();
+    await volume.checkpoint();
+    const restore = volume.snapshot(A);
+    const later = randomBytes(BLOCK);
+    volume.state().periodEndsAt = Number.POSITIVE_INFINITY;
+    for (const offset of [0, GEOMETRY.extentBytes]) await volume.write(offset, later);
+    await restore();
+    const readBoth = async () => [await volume.read(0, BLOCK), await volume.read(GEOMETRY.extentBytes, BLOCK)];
+    return { volume, later, readBoth };
+  }
+
+  test('that lost its last writes in a power cut takes them from the member that did not crash', async () => {
+    const { volume, later, readBoth } = await loseLastWrites();
+    await volume.open(A, [B]);
+    expect([await readBoth(), volume.holds(B, later), volume.log]).toEqual([[later, later], true, []]);
+  });
+
+  test('that lost its last writes still takes them after an attempt to open it was given up', async () => {
+    const { volume, later, readBoth } = await loseLastWrites();
+    volume.setPower(B, false);
+    const first = volume.runner();
+    void volume.open(A, [B]);
+    await eventually('it waits for the member', () => volume.runner() !== first && volume.state()?.links.has(B));
+    await volume.stop();
+    volume.setPower(B, true);
+    await volume.open(A, [B]);
+    expect(await readBoth()).toEqual([later, later]);
+  });
+
+  test("that lost its last writes does not continue a killed server's mount", async () => {
+    const { volume, later, readBoth } = await loseLastWrites();
+    await expect(volume.open(A, [B], 'resume')).rejects.toThrow(ROLLED_BACK);
+    await volume.open(B, [A]);
+    expect(await readBoth()).toEqual([later, later]);
+  });
+
+  test('that is intact continues the mount, whatever has overwritten its last writes', async () => {
+    const volume = await startVolume();
+    for (let i = 0; i < 130; i++) await volume.write(512 * (i % 7), randomBytes(512 * (1 + (i % 3))));
+    await volume.write(512, undefined, BLOCK);
+    await volume.write(3 * BLOCK, randomBytes(BLOCK));
+    await volume.crash(A);
+    overwrite(volume.path(A), 3 * BLOCK, 'begun');
+    await volume.open(A, [B], 'resume');
+    expect(volume.log).toEqual([]);
+  });
+
   test('that was rolled back and went on alone does not overwrite the other', async () => {
     const { volume, later } = await rollBack();
     volume.record.inSync = [A];

@@ -42,6 +42,8 @@ export interface CopyState {
   header: CopyHeader;
   /** As on disk. */
   readonly marks: Map<number, Period>;
+  /** It was not closed cleanly, so a disk that ignores flushes may have lost its last writes. */
+  readonly hasCrashed: boolean;
   /** The latest that it has been told. */
   confirmed: Period;
   /** The first is being applied. The sender's window bounds the rest. */
@@ -78,10 +80,16 @@ export type CopyEffect =
   | { readonly type: 'refuse' }
   | { readonly type: 'set-aside' };
 
-export const createCopy = (geometry: Geometry, header: CopyHeader, marks: Map<number, Period>): CopyState => ({
+export const createCopy = (
+  geometry: Geometry,
+  header: CopyHeader,
+  marks: Map<number, Period>,
+  hasCrashed: boolean,
+): CopyState => ({
   geometry,
   header,
   marks,
+  hasCrashed,
   confirmed: header.confirmed,
   queue: [],
   awaits: undefined,
@@ -164,7 +172,7 @@ function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolea
 
 function greet(
   state: CopyState,
-  { term, isExtended }: Extract<ToCopy, { type: 'hello' }>,
+  { term, isExtended, recoversFrom }: Extract<ToCopy, { type: 'hello' }>,
   effects: CopyEffect[],
 ): boolean {
   const { header, marks } = state;
@@ -172,11 +180,10 @@ function greet(
   else if (term > header.term) requestSync(state, { term }, header.bookmark);
   else {
     const { period, checkpoint, confirmed, bookmark } = header;
-    const changed = marksSince(marks, checkpoint);
-    effects.push({
-      type: 'reply',
-      message: { type: 'state', period, checkpoint, confirmed, changed, ...(isExtended && { isExtended, bookmark }) },
-    });
+    const changed = marksSince(marks, Math.min(checkpoint, recoversFrom ?? checkpoint));
+    const isSurvivor = recoversFrom !== undefined && !state.hasCrashed;
+    const additions = { ...(isExtended && { isExtended, bookmark }), ...(isSurvivor && { isSurvivor }) };
+    effects.push({ type: 'reply', message: { type: 'state', period, checkpoint, confirmed, changed, ...additions } });
   }
   return term === header.term;
 }

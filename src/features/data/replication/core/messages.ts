@@ -65,8 +65,14 @@ export interface Digest {
 }
 
 export type ToCopy =
-  /** `isExtended`: the primary knows bookmarks and writes with checksums, which 0.6.0 does not. A copy that does too says so in its report. */
-  | { readonly type: 'hello'; readonly term: number; readonly isExtended?: boolean }
+  | {
+      readonly type: 'hello';
+      readonly term: number;
+      /** The primary knows bookmarks and writes with checksums, which 0.6.0 does not. A copy that does too says so in its report. */
+      readonly isExtended?: boolean;
+      /** The checkpoint of a primary that is recovering from a crash. 0.8.0 ignores it. */
+      readonly recoversFrom?: Period | undefined;
+    }
   /** The primary's marks, which the copy merges into its own before a resync. */
   | { readonly type: 'marks'; readonly marks: readonly ExtentMark[] }
   /** `period` is 0 in a resync, whose extents are marked already. */
@@ -90,8 +96,10 @@ export interface CopyReport {
   readonly period: Period;
   readonly checkpoint: Period;
   readonly confirmed: Period;
-  /** The extents that it may have written since its checkpoint. */
+  /** The extents that it may have written since its checkpoint, or since `recoversFrom` if that is earlier. */
   readonly changed: readonly ExtentMark[];
+  /** Only in answer to `recoversFrom`: the copy has not crashed since it was last in sync. */
+  readonly isSurvivor?: true;
   readonly isExtended?: boolean;
   readonly bookmark?: Bookmark | undefined;
 }

@@ -87,8 +87,12 @@ export interface Scan {
   extra: number;
   /** By piece: whether it was written after its digest was requested. */
   readonly inFlight: Map<number, boolean>;
-  /** Those of `inFlight` that are compared a second time, after the primary has fetched them to repair its own. */
-  readonly fetched: Set<number>;
+  /** Those of `inFlight` that are compared a second time, after the primary has fetched them. A survivor's are kept with their data. */
+  readonly fetched: Map<number, Uint8Array | undefined>;
+  /** The primary has crashed and this member has not, so the member's version of a piece replaces the primary's. */
+  readonly isOfSurvivor: boolean;
+  /** Those of `inFlight` that wait for their turn to be written. */
+  readonly adopted: Map<number, Write>;
   /** Set while a resync rests. */
   resumeAt: number | undefined;
 }
@@ -186,8 +190,8 @@ export interface PrimaryState {
   /** The writes since the application's latest flush, and how many of its flushes in a row have each followed exactly one write. */
   readonly pattern: { writes: number; repeats: number };
   readonly waiters: Waiter[];
-  /** The one write in progress. `period` is set once its own copy has been given it. */
-  write: { readonly request: number; readonly write: Write; readonly since: number; period?: Period } | undefined;
+  /** The one write in progress. `period` is set once its own copy has been given it. A survivor's piece has no `request`. */
+  write: { readonly request?: number; readonly write: Write; readonly since: number; period?: Period } | undefined;
   readonly counts: Record<'writtenBytes' | 'flushes' | 'resyncedBytes' | 'comparedBytes' | 'repairedPieces', number>;
 }
 
@@ -220,6 +224,8 @@ export type PrimaryEvent =
       readonly type: 'fetched';
       readonly node: NodeId;
       readonly piece: number;
+      /** The core may keep it. */
+      readonly data: Uint8Array;
       readonly hasRepaired: boolean;
       readonly isDamaged: boolean;
     }

@@ -17,7 +17,7 @@ import { downAt, proposeChanges, MACHINE_AWAY } from './members.ts';
 import { type CopyReport, firstPeriodOf, PERIODS_PER_TERM } from './messages.ts';
 import type { CopyPlan, Link, PrimaryEffect, PrimaryEvent, PrimaryState, Step } from './primary-state.ts';
 import { advanceRecovery, advanceRepairs, onChecked, onFetched } from './repair.ts';
-import { advanceScan, noteWrite, onCompared, onGreeted, startScrub } from './scan.ts';
+import { adoptNextPiece, advanceScan, noteWrite, onCompared, onGreeted, startScrub } from './scan.ts';
 
 // The primary of one term: mirrors writes, and acknowledges a flush once every member has it. This is DRBD's protocol C for flushes
 // only, with the member set kept in Raft as in Vertical Paxos (Lamport et al. 2009). ../README.md has the safety argument.
@@ -78,6 +78,7 @@ export function stepPrimary(state: PrimaryState, event: PrimaryEvent, now: numbe
   // A checkpoint begins only between writes, so that no write with the earlier mark follows its flush.
   if (state.write === undefined && now >= (state.checkpointAt ?? Number.POSITIVE_INFINITY)) checkpoint(step, undefined);
   if (now >= (state.periodEndsAt ?? Number.POSITIVE_INFINITY) && state.waiters.length < MAX_WAITERS) endPeriod(step);
+  adoptNextPiece(step);
   startWrite(step);
   advanceRepairs(step);
   for (const link of state.links.values()) {
@@ -137,12 +138,7 @@ function handleLink(step: Step, link: Link, event: Extract<PrimaryEvent, { node:
   link.silentSince = undefined;
   switch (event.type) {
     case 'connected':
-      link.phase = 'greeting';
-      step.effects.push({
-        type: 'send',
-        node: link.node,
-        message: { type: 'hello', term: step.state.term, isExtended: true },
-      });
+      sendHello(step, link);
       break;
     case 'disconnected':
       onDisconnected(step, link, event.error);
@@ -161,6 +157,16 @@ function handleLink(step: Step, link: Link, event: Extract<PrimaryEvent, { node:
     default:
       assertNever(event, 'primary event');
   }
+}
+
+function sendHello({ state, effects }: Step, link: Link): void {
+  const recoversFrom = state.recovery === 'comparing' ? state.checkpoint : undefined;
+  link.phase = 'greeting';
+  effects.push({
+    type: 'send',
+    node: link.node,
+    message: { type: 'hello', term: state.term, isExtended: true, recoversFrom },
+  });
 }
 
 function changePlan(step: Step, plan: CopyPlan): void {
@@ -202,6 +208,7 @@ function mirrorWrite(step: Step): void {
     countSent(step, link, bytes);
   }
   countSent(step, state.local, bytes);
+  if (request === undefined) return;
   effects.push({ type: 'answer', request });
   // A database's log alternates between one write and one flush. The copies can then flush while that request is still on its way.
   if (++state.pattern.writes === 1 && state.pattern.repeats >= state.config.earlyFlushAfter) flushAll(step);

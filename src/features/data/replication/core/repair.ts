@@ -40,6 +40,7 @@ export function onFetched(step: Step, source: Link, found: EventOf<'fetched'>): 
   const { state, effects } = step;
   const { piece } = found;
   source.fetching.delete(piece);
+  if (source.scan?.isOfSurvivor && source.scan.fetched.has(piece)) source.scan.fetched.set(piece, found.data);
   if (found.hasRepaired) {
     state.isDirty = true;
     state.counts.repairedPieces++;
@@ -48,8 +49,11 @@ export function onFetched(step: Step, source: Link, found: EventOf<'fetched'>): 
   if (found.isDamaged) return;
   // A resync may have passed the damage on to them.
   for (const link of found.hasRepaired ? state.links.values() : [])
-    if (link !== source && getsWrites(link)) sendPiece(step, link, piece, 'repair');
-    else if (link !== source && state.lost.has(piece)) state.suspects.add(link.node);
+    if (link === source) continue;
+    // The other blocks of this piece may still be older than the survivor's.
+    else if (link.scan?.isOfSurvivor) state.suspects.add(link.node);
+    else if (getsWrites(link)) sendPiece(step, link, piece, 'repair');
+    else if (state.lost.has(piece)) state.suspects.add(link.node);
   onChecked(step, found);
 }
 
@@ -82,10 +86,10 @@ export function advanceRepairs(step: Step): void {
 }
 
 export function advanceRecovery({ state, now, effects }: Step): void {
-  if (state.recovery !== 'comparing') return;
+  if (state.recovery !== 'comparing' || state.write !== undefined) return;
   const isAwaited = ({ node, phase, isBehind }: Link): boolean =>
     isMember(state, node) && !isBehind && phase !== 'streaming' && (phase === 'resyncing' || now < state.recoverAt);
-  if ([...state.links.values()].some(isAwaited)) return;
+  if ([...state.links.values()].some((link) => isAwaited(link) || link.scan?.isOfSurvivor)) return;
   state.recovery = 'accepting';
   effects.push({ type: 'accept-uncertain' });
 }

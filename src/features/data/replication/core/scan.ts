@@ -1,5 +1,5 @@
 import { resumeResync } from './bookmarks.ts';
-import { disconnect, hasRoom, isMember, sendFlush, sendPiece } from './links.ts';
+import { disconnect, getsWrites, hasRoom, isMember, sendFlush, sendPiece } from './links.ts';
 import { type CopyReport, type ExtentMark, firstPeriodOf, marksSince, type Write } from './messages.ts';
 import type { Comparison, Link, PrimaryConfig, PrimaryState, Scan, Step } from './primary-state.ts';
 import { fetchPiece, onChecked } from './repair.ts';
@@ -27,7 +27,9 @@ function scanOf(kind: Scan['kind'], extents: Iterable<number>, isPart = false): 
     asked: 0,
     extra: 0,
     inFlight: new Map(),
-    fetched: new Set(),
+    fetched: new Map(),
+    isOfSurvivor: false,
+    adopted: new Map(),
     resumeAt: undefined,
   };
 }
@@ -60,7 +62,23 @@ function startResync(step: Step, link: Link, theirs: CopyReport): void {
   for (const piece of [...state.repairing, ...state.lost]) link.toFetch.add(piece);
   link.phase = 'resyncing';
   link.error = '';
-  link.scan = scanOf('resync', resumeResync(step, link, theirs, [...marks, ...theirs.changed]));
+  const isOfSurvivor = theirs.isSurvivor === true && state.recovery === 'comparing' && staysMember(state, link);
+  link.scan = { ...scanOf('resync', resumeResync(step, link, theirs, [...marks, ...theirs.changed])), isOfSurvivor };
+  // The primary's disk may have lost marks too.
+  if (isOfSurvivor)
+    effects.push({ type: 'send', node: state.local.node, message: { type: 'marks', marks: theirs.changed } });
+}
+
+/** Makes a survivor's piece the write in progress. Like any other write, it is marked, and sent to every copy. */
+export function adoptNextPiece({ state, now }: Step): void {
+  if (state.recovery !== 'comparing') return;
+  for (const { scan } of state.links.values())
+    for (const [piece, write] of scan?.adopted ?? []) {
+      if (state.write !== undefined) return;
+      state.write = { write, since: now };
+      scan?.adopted.delete(piece);
+      scan?.inFlight.delete(piece);
+    }
 }
 
 export function startScrub({ state }: Step, link: Link, part?: readonly number[]): void {
@@ -85,15 +103,23 @@ function restEndsAt({ state, now }: Step, { node }: Link): number | undefined {
   return isBusy && isOpen && !isNeeded && turn % 2 === 1 ? (turn + 1) * config.resyncRestMs : undefined;
 }
 
+/** Until a crashed primary has taken the survivors' pieces, its own must not replace those of any other member. */
+function awaitsSurvivor({ state, now }: Step, { isOfSurvivor }: Scan): boolean {
+  if (state.recovery !== 'comparing' || isOfSurvivor) return false;
+  const mayBeOne = (link: Link): boolean =>
+    isMember(state, link.node) && !getsWrites(link) && !link.isBehind && now < state.recoverAt;
+  return [...state.links.values()].some((link) => link.scan?.isOfSurvivor || mayBeOne(link));
+}
+
 export function advanceScan(step: Step, link: Link): void {
   const { state, effects } = step;
   const { config } = state;
   if (link.scan === undefined && state.suspects.has(link.node)) startScrub(step, link);
   const { scan } = link;
-  if (scan === undefined) return;
+  if (scan === undefined || awaitsSurvivor(step, scan)) return;
   const total = piecesOf(config, scan);
   if (scan.asked === total && scan.inFlight.size === 0) {
-    finish(step, link, scan);
+    if (!scan.isOfSurvivor || state.write === undefined) finish(step, link, scan);
     return;
   }
   if (scan.kind === 'resync') scan.resumeAt = restEndsAt(step, link);
@@ -108,7 +134,7 @@ export function advanceScan(step: Step, link: Link): void {
   }
 }
 
-function finish(step: Step, link: Link, { kind, isPart }: Scan): void {
+function finish(step: Step, link: Link, { kind, isPart, isOfSurvivor }: Scan): void {
   const { state, now } = step;
   link.scan = undefined;
   if (kind === 'scrub') {
@@ -121,7 +147,8 @@ function finish(step: Step, link: Link, { kind, isPart }: Scan): void {
   link.isBehind = false;
   link.since = now;
   sendFlush(step, link);
-  advanceScan(step, link);
+  // The other members may have waited for this one.
+  for (const one of isOfSurvivor ? state.links.values() : [link]) advanceScan(step, one);
 }
 
 export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comparison): void {
@@ -130,9 +157,10 @@ export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comp
   const wasWritten = scan?.inFlight.get(piece);
   if (scan === undefined || wasWritten === undefined) return;
   const isEqual = ours.hash === theirs.hash;
+  const prefersTheirs = !isEqual && scan.isOfSurvivor && !theirs.isDamaged && !wasWritten;
   // The copy may have the only good version of the primary's damaged blocks, so it is not overwritten before it has been asked.
-  if (!isEqual && ours.isDamaged && !scan.fetched.has(piece)) {
-    scan.fetched.add(piece);
+  if ((prefersTheirs || (!isEqual && ours.isDamaged)) && !scan.fetched.has(piece)) {
+    scan.fetched.set(piece, undefined);
     fetchPiece(step, link, piece);
     effects.push({ type: 'send', node, message: { type: 'digest', piece } });
     return;
@@ -142,12 +170,19 @@ export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comp
     effects.push({ type: 'give-up', cause: 'damaged' });
     return;
   }
-  scan.inFlight.delete(piece);
+  const fetched = scan.fetched.get(piece);
   scan.fetched.delete(piece);
   onChecked(step, { piece, isDamaged: ours.isDamaged });
   const { pieceBytes, piecesInFlight } = state.config;
   const extra = scan.extra + (scan.kind === 'resync' && isEqual && ours.hash === '' ? 1 : -piecesInFlight);
   scan.extra = Math.max(0, Math.min(extra, (SPARSE_FACTOR - 1) * piecesInFlight));
+  // This digest followed the data, so it vouches for it.
+  if (prefersTheirs && fetched !== undefined) {
+    const data = theirs.hash === '' ? undefined : fetched;
+    scan.adopted.set(piece, { offset: piece * pieceBytes, length: pieceBytes, data });
+    return;
+  }
+  scan.inFlight.delete(piece);
   if (scan.kind === 'scrub') state.counts.comparedBytes += pieceBytes;
   if (isEqual && !ours.isDamaged && !theirs.isDamaged) return;
   if (scan.kind === 'resync') {

@@ -87,6 +87,6 @@ export async function serveCopy(socket: TLSSocket, files: CopyFiles, term: numbe
     if (error instanceof TaskOrgError) failure ??= error;
   });
   if (!socket.destroyed) await new Promise((resolve) => socket.once('close', resolve));
-  await copy.close();
+  await copy.close(isComplete);
   if (failure !== undefined) throw failure;
 }

@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs';
 import type { DataSetId } from '#model/backups.ts';
 import { type CopyHeader, EMPTY_HEADER, FIRST_HEADER, isPromotable } from '../core/copy.ts';
-import type { Range } from '../core/messages.ts';
 import type { OpenRequest, ServerCalls, CopyIntegrity } from './control.ts';
 import { areIntact, hasDamageIn, resetCopy } from './copy-checks.ts';
 import { CopyFiles, type CopyMemory } from './copy-files.ts';
@@ -16,6 +15,7 @@ import {
   ROLLED_BACK,
   renameCopyDir,
 } from './copy-layout.ts';
+import { type InterruptedMount, lacksLatestWrites } from './latest-writes.ts';
 import { Prefetch } from './prefetch.ts';
 
 /** Opens this machine's copies once they have proved intact. Nobody else may have the copy open. */
@@ -42,19 +42,21 @@ export class CopyOpener {
     });
   }
 
-  /** Rejects with an error for `damageOf` if the copy must not be used. `unanswered` is given if a killed server's mount continues. */
-  async asPrimary({ set, id, mode, record }: OpenRequest, unanswered?: Range): Promise<CopyFiles> {
+  /** Rejects with an error for `damageOf` if the copy must not be used. `interrupted` is given if a killed server's mount continues. */
+  async asPrimary({ set, id, mode, record }: OpenRequest, interrupted?: InterruptedMount): Promise<CopyFiles> {
     if (mode === 'create') await this.#create(set, id, FIRST_HEADER);
     return await this.#open(set, id, async (files) => {
       requireComplete(files, record.checkpoint);
       // The old primary may lack these versions, so that it could not repair them later. It is still a member, and has all that counts.
       if (record.inSync.length > 1 && !(await areIntact(files))) throw new DamagedCopy(LATEST_DAMAGED);
       await files.beginWriting();
-      if (unanswered === undefined) return;
+      if (interrupted === undefined) return;
       const uncertain = files.image.uncertainPieces();
-      files.image.resolveInterrupted(unanswered);
+      files.image.resolveInterrupted(interrupted.unanswered);
+      if (record.inSync.length <= 1) return;
       // Their checksums are not proved. If those were the damaged part, a resync would ruin the other copies.
-      if (record.inSync.length > 1 && (await hasDamageIn(files, uncertain))) throw new DamagedCopy(LATEST_DAMAGED);
+      if (await hasDamageIn(files, uncertain)) throw new DamagedCopy(LATEST_DAMAGED);
+      if (await lacksLatestWrites(files.image, files.header.term, interrupted)) throw new DamagedCopy(ROLLED_BACK);
     });
   }
 

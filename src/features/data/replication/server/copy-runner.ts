@@ -36,7 +36,7 @@ export class CopyRunner {
   constructor(files: CopyFiles, handlers: CopyHandlers) {
     this.files = files;
     this.#handlers = handlers;
-    this.state = createCopy(GEOMETRY, files.header, files.marks);
+    this.state = createCopy(GEOMETRY, files.header, files.marks, !files.wasClosed);
   }
 
   receive(message: ToCopy): void {
@@ -51,14 +51,16 @@ export class CopyRunner {
     return work;
   }
 
-  /** Resolves when no disk operation is left. */
-  close(): Promise<void> {
+  /** Resolves when no disk operation is left. A copy that has crashed keeps that status until it `hasRecovered`. */
+  close(hasRecovered: boolean): Promise<void> {
     this.#isStopped = true;
     clearInterval(this.#check);
     this.#closing ??= Promise.allSettled(this.#pending).then(async () => {
       const { files, state } = this;
+      const mayLackWrites = state.hasCrashed && !hasRecovered && files.header.checkpoint > 0;
       try {
-        if (!this.#hasFailed) await files.finishWriting({ ...files.header, confirmed: state.confirmed });
+        if (!this.#hasFailed && !mayLackWrites)
+          await files.finishWriting({ ...files.header, confirmed: state.confirmed });
       } catch (error) {
         if (error instanceof DamagedCopy) files.markDamaged(error);
       }

@@ -5,6 +5,7 @@ import { MAX_VOLUME_BYTES } from '#model/task-replication.ts';
 import { free } from '#storage/chunks/free.ts';
 import type { Range, Write } from '../core/messages.ts';
 import type { FuseHolder } from './fuse-holder.ts';
+import { type InterruptedMount, LATEST_WRITES_BYTES, LatestWrites } from './latest-writes.ts';
 import { mapShared, type Poll, pollReadable, readOnce } from './libc.ts';
 import { MAX_WRITE_BYTES } from './wire.ts';
 
@@ -25,6 +26,8 @@ const SLOTS = 32;
 const SLOT_BYTES = 128;
 const TABLE_BYTES = SLOTS * SLOT_BYTES;
 export const REQUEST_MEMORY_BYTES = TABLE_BYTES + 4096 + MAX_WRITE_BYTES;
+/** No request reaches this far, so the size is still that of 0.8.0. */
+const LATEST_WRITES_AT = REQUEST_MEMORY_BYTES - LATEST_WRITES_BYTES;
 /** Requests served in one turn of the event loop. */
 const BATCH = 16;
 const { ECONNABORTED, EIO, ENODEV, ENOSYS, EOPNOTSUPP } = constants.errno;
@@ -56,6 +59,7 @@ export class FuseDevice {
   readonly #handlers: BlockHandlers;
   readonly #memory: ReturnType<typeof mapShared>;
   readonly #request: Buffer;
+  readonly #latestWrites: LatestWrites;
   readonly #freeSlots: Buffer[] = [];
   readonly #poll: Poll;
   #isWriting = false;
@@ -63,14 +67,15 @@ export class FuseDevice {
   #isClosed = false;
 
   /** First carries out what an earlier server left unanswered. */
-  constructor({ fuseFd, memoryFd }: FuseHolder, handlers: BlockHandlers) {
+  constructor({ fuseFd, memoryFd }: FuseHolder, term: number, handlers: BlockHandlers) {
     this.#fd = fuseFd;
     this.#handlers = handlers;
     this.#memory = mapShared(memoryFd, REQUEST_MEMORY_BYTES);
     const { bytes } = this.#memory;
     // The kernel fails a request if it has to fault a page in for a process that is being killed.
     for (let at = 0; at < bytes.length; at += 4096) bytes.writeUInt8(bytes.readUInt8(at), at);
-    this.#request = bytes.subarray(TABLE_BYTES);
+    this.#request = bytes.subarray(TABLE_BYTES, LATEST_WRITES_AT);
+    this.#latestWrites = new LatestWrites(bytes.subarray(LATEST_WRITES_AT), term);
     this.#poll = pollReadable(fuseFd, () => this.#readRequests());
     const slots = Array.from({ length: SLOTS }, (_, i) => bytes.subarray(i * SLOT_BYTES, (i + 1) * SLOT_BYTES));
     const open = slots.filter(isOpen);
@@ -139,6 +144,9 @@ export class FuseDevice {
   #write(write: Write, body: Buffer | undefined): void {
     this.#isWriting = true;
     this.#handlers.write(write, (hasFailed) => {
+      if (this.#isClosed) return;
+      if (hasFailed) this.#latestWrites.clear();
+      else this.#latestWrites.add(write);
       if (hasFailed) this.#answer(this.#request, EIO);
       else this.#answer(this.#request, 0, body);
       this.#isWriting = false;
@@ -198,8 +206,13 @@ export class FuseDevice {
   }
 }
 
-/** The range of the write or discard that an earlier server left unanswered. Empty if there is none. */
-export function unansweredWrite({ memoryFd }: FuseHolder): Range {
+export function readInterruptedMount({ memoryFd }: FuseHolder): InterruptedMount {
+  const latestWrites = Buffer.alloc(LATEST_WRITES_BYTES);
+  readSync(memoryFd, latestWrites, 0, latestWrites.length, LATEST_WRITES_AT);
+  return { unanswered: unansweredWrite(memoryFd), latestWrites };
+}
+
+function unansweredWrite(memoryFd: number): Range {
   const request = Buffer.alloc(IN.data);
   readSync(memoryFd, request, 0, request.length, TABLE_BYTES);
   const [opcode, offset] = [request.readUInt32LE(IN.opcode), numberAt(request, IN.offset)];

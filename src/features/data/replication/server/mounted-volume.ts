@@ -7,7 +7,6 @@ import { isUnderPressure } from '#adapters/host/pressure.ts';
 import { bootId } from '#adapters/process/proc-fs.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
-import type { Range } from '../core/messages.ts';
 import { writeChangedBlocks } from './changed-blocks.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { copyDir, DamagedCopy, damageOf } from './copy-layout.ts';
@@ -25,8 +24,9 @@ import {
 } from './control.ts';
 import * as ext4 from './file-system.ts';
 import { FileSystemWatch } from './file-system-watch.ts';
-import { FuseDevice, REQUEST_MEMORY_BYTES, unansweredWrite } from './fuse-device.ts';
+import { FuseDevice, REQUEST_MEMORY_BYTES, readInterruptedMount } from './fuse-device.ts';
 import { FuseHolder } from './fuse-holder.ts';
+import type { InterruptedMount } from './latest-writes.ts';
 import { detachMount, mountFuseFile } from './libc.ts';
 import { offlineTools } from './offline-tools.ts';
 import { PrimaryRunner } from './primary-runner.ts';
@@ -127,7 +127,7 @@ export class MountedVolume {
   /** Begins a term. The mount is aborted if that fails. */
   async open(
     request: OpenRequest,
-    openFiles: (unanswered: Range | undefined) => Promise<CopyFiles>,
+    openFiles: (interrupted: InterruptedMount | undefined) => Promise<CopyFiles>,
   ): Promise<CopyIntegrity> {
     const isResumed = this.phase === 'orphaned';
     const { signal } = this.#aborted;
@@ -135,7 +135,7 @@ export class MountedVolume {
     this.term = request.term;
     this.#settings = request;
     const setUp = async (): Promise<void> => {
-      const files = await openFiles(this.#holder && unansweredWrite(this.#holder)).catch((error: Error) => {
+      const files = await openFiles(this.#holder && readInterruptedMount(this.#holder)).catch((error: Error) => {
         this.#failure = error;
         throw error;
       });
@@ -203,7 +203,7 @@ export class MountedVolume {
 
   #serve(runner: PrimaryRunner): void {
     this.#aborted.signal.throwIfAborted();
-    this.#device = new FuseDevice(this.#holder as FuseHolder, {
+    this.#device = new FuseDevice(this.#holder as FuseHolder, this.term, {
       ...inWholeBlocks({
         read: (into, offset) => runner.read(into, offset),
         write: (write, done) => {

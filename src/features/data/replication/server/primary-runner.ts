@@ -229,7 +229,7 @@ export class PrimaryRunner {
     this.#isClosed = true;
     clearTimeout(this.#timer?.handle);
     for (const { end } of this.#connections.values()) end.abort();
-    return this.#copy.close();
+    return this.#copy.close(this.state?.recovery === 'done');
   }
 
   #request(done: () => void): number {
@@ -391,7 +391,8 @@ export class PrimaryRunner {
       const accepted = image.resolve(piece, isVerified ? message.data : undefined);
       if (!isVerified) this.#unverifiedBlocks += accepted;
       if (hasRepaired && !this.state.lost.has(piece)) this.foundPieces++;
-      return { type: 'fetched', node, piece, hasRepaired, isDamaged: image.readPiece(piece).damaged.length > 0 };
+      const isDamaged = image.readPiece(piece).damaged.length > 0;
+      return { type: 'fetched', node, piece, data: Buffer.from(message.data), hasRepaired, isDamaged };
     });
     if (event !== undefined) this.post(event);
   }

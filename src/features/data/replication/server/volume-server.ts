@@ -5,7 +5,7 @@ import type { TLSSocket } from 'node:tls';
 import { readMounts } from '#adapters/host/mounts.ts';
 import { nextPart } from '#core/backup/reading-budget.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { GEOMETRY, type Range } from '../core/messages.ts';
+import { GEOMETRY } from '../core/messages.ts';
 import { piecesOf } from '../core/scan.ts';
 import { ReplicaListener, serveCopy } from './connections.ts';
 import type { AgentCalls, Grant, MountView, OpenRequest, ServerCalls } from './control.ts';
@@ -14,6 +14,7 @@ import { CopyOpener } from './copy-opener.ts';
 import { DivergedCopy } from './copy-runner.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { flush } from './file-system.ts';
+import type { InterruptedMount } from './latest-writes.ts';
 import { type MountDependencies, MountedVolume } from './mounted-volume.ts';
 import { describeDiskError, type PrimaryRunner } from './primary-runner.ts';
 import { writtenSince } from './written-ranges.ts';
@@ -112,13 +113,13 @@ export class VolumeServer {
       });
   }
 
-  async #openFiles(request: OpenRequest, unanswered?: Range): Promise<CopyFiles> {
+  async #openFiles(request: OpenRequest, interrupted?: InterruptedMount): Promise<CopyFiles> {
     const { id, mode, parent } = request;
     if (mode !== 'create' && parent !== undefined && !existsSync(copyDir(this.#deps.dataDir, id))) {
       await this.#seize(parent);
       await this.#opener.rename(parent, id);
     }
-    return await this.#opener.asPrimary(request, unanswered);
+    return await this.#opener.asPrimary(request, interrupted);
   }
 
   #isInUse = (id: string): boolean => this.#followed.has(id) || this.mounts().some((volume) => volume.id === id);
@@ -147,7 +148,7 @@ export class VolumeServer {
       if (mode === 'resume') {
         if (before?.mountId !== mountId || before.phase !== 'orphaned') throw new Error('that mount is gone');
         this.#users.set(id, { term, end: () => before.abort() });
-        return await before.open(request, (unanswered) => this.#openFiles(request, unanswered));
+        return await before.open(request, (interrupted) => this.#openFiles(request, interrupted));
       }
       const volume = new MountedVolume(this.#deps, request);
       const free = Promise.all([this.#take(id, { term, end: () => volume.abort() }), before?.abort()]);

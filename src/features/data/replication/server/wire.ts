@@ -1,11 +1,20 @@
 import { TaskOrgError } from '#model/errors.ts';
 import { assertNever } from '#model/ids.ts';
 import { MAX_VOLUME_BYTES } from '#model/task-replication.ts';
-import { BLOCK_BYTES, type Bookmark, type ExtentMark, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
+import {
+  BLOCK_BYTES,
+  type Bookmark,
+  type CopyReport,
+  type ExtentMark,
+  type FromCopy,
+  GEOMETRY,
+  type ToCopy,
+} from '../core/messages.ts';
 
 // The replication stream, version 1. A frame (`model/framing.ts`) holds a type byte, three numbers as little-endian doubles, and a
 // payload. A list of marks is pairs of such numbers. 0.3.0 ignores the numbers that it does not use, and is never sent `set-aside`.
 // 0.6.0 ignores the third number of `hello` and the payload of `flush`, and is sent neither `checkedWrite` nor `extendedState`.
+// 0.8.0 ignores the payload of `hello`, and sends none, so it never gets `survivorState`.
 
 export const WIRE_VERSION = 1;
 export const LENGTH_BYTES = 4;
@@ -30,7 +39,7 @@ const TO_COPY = {
   setAside: 9,
   checkedWrite: 10,
 } as const;
-const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68, extendedState: 69 } as const;
+const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68, extendedState: 69, survivorState: 70 } as const;
 
 function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array, trailer?: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(LENGTH_BYTES + HEAD_BYTES + (payload?.length ?? 0) + (trailer?.length ?? 0));
@@ -58,7 +67,11 @@ const bookmarkBytes = (bookmark?: Bookmark): Buffer => markBytes([[bookmark?.ext
 export function encodeToCopy(message: ToCopy): Buffer {
   switch (message.type) {
     case 'hello':
-      return frameOf(TO_COPY.hello, [message.term, WIRE_VERSION, Number(message.isExtended === true)]);
+      return frameOf(
+        TO_COPY.hello,
+        [message.term, WIRE_VERSION, Number(message.isExtended === true)],
+        markBytes(message.recoversFrom === undefined ? [] : [[0, message.recoversFrom]]),
+      );
     case 'marks':
       return frameOf(TO_COPY.marks, [], markBytes(message.marks));
     case 'write': {
@@ -83,11 +96,16 @@ export function encodeToCopy(message: ToCopy): Buffer {
   }
 }
 
+function frameTypeOf({ isExtended, isSurvivor }: CopyReport): number {
+  if (!isExtended) return FROM_COPY.state;
+  return isSurvivor ? FROM_COPY.survivorState : FROM_COPY.extendedState;
+}
+
 export function encodeFromCopy(message: FromCopy): Buffer {
   switch (message.type) {
     case 'state':
       return frameOf(
-        message.isExtended ? FROM_COPY.extendedState : FROM_COPY.state,
+        frameTypeOf(message),
         [message.checkpoint, message.period, message.confirmed],
         message.isExtended ? bookmarkBytes(message.bookmark) : undefined,
         markBytes(message.changed),
@@ -140,7 +158,7 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
   switch (type) {
     case TO_COPY.hello:
       check(b === WIRE_VERSION, `version ${b}`);
-      return { type: 'hello', term: a, isExtended: c > 0 };
+      return { type: 'hello', term: a, isExtended: c > 0, recoversFrom: marksIn(payload)[0]?.[1] };
     case TO_COPY.marks:
       return { type: 'marks', marks: marksIn(payload) };
     case TO_COPY.write:
@@ -184,9 +202,20 @@ export function decodeFromCopy(body: Uint8Array): FromCopy {
   switch (type) {
     case FROM_COPY.state:
       return { type: 'state', checkpoint: a, period: b, confirmed: c, changed: marksIn(payload) };
-    case FROM_COPY.extendedState: {
+    case FROM_COPY.extendedState:
+    case FROM_COPY.survivorState: {
       const [bookmark, changed] = [bookmarkIn(payload), marksIn(payload.subarray(MARK_BYTES))];
-      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed, isExtended: true, bookmark };
+      const survival = type === FROM_COPY.survivorState && ({ isSurvivor: true } as const);
+      return {
+        type: 'state',
+        checkpoint: a,
+        period: b,
+        confirmed: c,
+        changed,
+        isExtended: true,
+        bookmark,
+        ...survival,
+      };
     }
     case FROM_COPY.flushed:
       return { type: 'flushed', count: a };

@@ -5,7 +5,7 @@ import type { ToCopy } from '#features/data/replication/core/messages.ts';
 const HEADER = { term: 2, period: 10, checkpoint: 10, confirmed: 9 };
 
 function loadCopy() {
-  const state = createCopy({ extentBytes: 16, pieceBytes: 8, deviceBytes: 160 }, HEADER, new Map());
+  const state = createCopy({ extentBytes: 16, pieceBytes: 8, deviceBytes: 160 }, HEADER, new Map(), false);
   const receive = (message: ToCopy) => stepCopy(state, { type: 'message', message });
   return { receive, synced: () => stepCopy(state, { type: 'synced' }) };
 }
@@ -35,7 +35,7 @@ test('flushes that arrive during a sync share the next one, and an unchanged hea
 
 /** Writes pieces at these offsets, with a disk that saves marks before the next write. */
 function marksFor(offsets: readonly number[], length = 8) {
-  const state = createCopy({ extentBytes: 16, pieceBytes: 8, deviceBytes: 160 }, HEADER, new Map());
+  const state = createCopy({ extentBytes: 16, pieceBytes: 8, deviceBytes: 160 }, HEADER, new Map(), false);
   const waited: number[] = [];
   for (const offset of offsets) {
     const message = { type: 'write', period: 11, offset, length, data: new Uint8Array(length) } as const;
