@@ -177,6 +177,8 @@ export const COMMAND_SCHEMAS = {
     backup: BackupSchema,
     /** An operator imported it (`volume cp`, `volume import`) while no replica runs. It becomes the newest backup. */
     laidIn: Type.Optional(Type.Literal(true)),
+    /** Every in-sync copy of the replicated volume with this id has all of its writes. Since records version 15. */
+    volumeId: Type.Optional(Str(32)),
   }),
   'backup.verify': define('backup.verify', { set: DataSetIdSchema, verified: VerifiedSchema }),
   /** How the last drill went. */

@@ -60,7 +60,7 @@ export function ownerOf(state: ClusterState, set: DataSetId): TaskSlot | undefin
 }
 
 export function backupCommit(change: Change, command: CommandOf<'backup.commit'>): ApplyResult {
-  const { taskId, slot, set, backup, laidIn } = command;
+  const { taskId, slot, set, backup, laidIn, volumeId } = command;
   const known = change.state.dataSets.get(set);
   const owner = ownerOf(change.state, set);
   if (laidIn) return recordImport(change, set, taskId, backup);
@@ -69,7 +69,7 @@ export function backupCommit(change: Change, command: CommandOf<'backup.commit'>
   const task = change.state.tasks.get(taskId);
   if (task !== undefined && known !== undefined && continuesDroppedSlot(change.state, task, slot, known, backup))
     return addNewest(change, keepOf(task), known, backup);
-  if (owner?.task.id === taskId && owner.slot.slot === slot) return record(change, owner, backup);
+  if (owner?.task.id === taskId && owner.slot.slot === slot) return record(change, owner, backup, volumeId);
   if (task !== undefined && dataSetOf(task.spec.name, slot) !== set)
     return refused('refused', `the data of slot ${slot} of task ${task.spec.name} is not called ${set}`);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}: its task and its data were removed`);
@@ -112,7 +112,7 @@ function continuesDroppedSlot(
   return parent === newest.root && compareBackup(backup, newest) > 0;
 }
 
-function record(change: Change, owner: TaskSlot, backup: TakenBackup): ApplyResult {
+function record(change: Change, owner: TaskSlot, backup: TakenBackup, volumeId?: string): ApplyResult {
   const { task, slot } = owner;
   const id = dataSetOf(task.spec.name, slot.slot);
   const origin = task.spec.stack !== undefined &&
@@ -121,8 +121,11 @@ function record(change: Change, owner: TaskSlot, backup: TakenBackup): ApplyResu
   if (newestBackup(known)?.root === backup.root) return OK;
   const disposition = dispositionOf(change.state, owner, backup);
   if ('code' in disposition) return disposition;
-  if ('branch' in disposition) return addBranch(change, known, backup, disposition.branch);
-  return addNewest(change, keepOf(task), { ...known, taskId: task.id }, disposition.newest);
+  if ('newest' in disposition)
+    return addNewest(change, keepOf(task), { ...known, taskId: task.id }, disposition.newest);
+  if (volumeId !== undefined && activeVolume(change.state, id)?.id === volumeId)
+    return refused('stale', `the backup came too late, and the replicated volume of ${id} has all of its writes`);
+  return addBranch(change, known, backup, disposition.branch);
 }
 
 /**

@@ -19,6 +19,8 @@ export const CopyList = Type.Array(NodeIdSchema, { maxItems: MAX_LISTED_COPIES }
 export const DAMAGE_VERSION = 10;
 /** First records version in which a restore keeps a volume and changes only what differs. */
 export const IN_PLACE_VERSION = 13;
+/** First records version in which `backup.commit` names the volume that it was taken from. */
+export const BACKUP_VOLUME_VERSION = 15;
 
 /** `nodes`: the members whose damage is being repaired. Without it, no member has a good version of some data. */
 export const VolumeDamage = Closed({ nodes: Type.Optional(CopyList), reason: Str(512) });

@@ -21,6 +21,7 @@ vi.mock('#adapters/worker/worker-link.ts', () => import('#test/fixtures/worker-h
 // A replica on `source` has a backup, and has written once more since.
 
 const SOURCE = nodeId('source');
+const TARGET = nodeId('target');
 let cluster: DataCluster;
 let running: BackupContext;
 /** The same machine when no replica is there. */
@@ -28,6 +29,12 @@ let idle: BackupContext;
 let target: BackupContext;
 let replicaId: string;
 const write = (text: string): void => writeFileSync(join(cluster.volume('source'), 'n'), text);
+const branches = (): string[] | undefined => cluster.records.latest.dataSets.get(SET)?.branches.map(({ root }) => root);
+
+function failOver(): void {
+  cluster.records.close(cluster.slot);
+  cluster.records.assign(cluster.slot, TARGET);
+}
 
 beforeEach(async () => {
   cluster = new DataCluster(['source', 'target'], 1);
@@ -162,8 +169,28 @@ it('a last backup does not overtake the one that is being recorded', async () =>
   expect(await before).toMatchObject({ root: cluster.newest?.root });
 });
 
+it.each([
+  ['no branch if its last backup has all of its writes, although that has expired', true, 0],
+  ['a branch if it has later writes', false, 1],
+])('the data of a machine that returns after a failover becomes %s', async (_name, isBackedUp, count) => {
+  if (isBackedUp) await cluster.scheduler(running).backUpNow(SET);
+  const last = cluster.newest?.root;
+  failOver();
+  mkdirSync(cluster.volume('target'), { recursive: true });
+  await cluster.restore(target);
+  const successor = cluster.scheduler(target);
+  for (const text of ['one', 'two', 'three']) {
+    writeFileSync(join(cluster.volume('target'), 'n'), text);
+    await successor.backUpNow(SET);
+  }
+  expect(cluster.records.latest.dataSets.get(SET)?.backups.map(({ root }) => root)).not.toContain(last);
+  for (const _ of ['saves', 'deletes']) await reconcileOrphanedData(idle, never);
+  expect(branches()).toHaveLength(count);
+  expect(await idle.local.stamps()).toEqual([]);
+});
+
 describe('a slot with a replicated volume', () => {
-  const TARGET = nodeId('target');
+  const VOLUME_ID = 'a'.repeat(32);
 
   /** Moves the data into a volume, and writes once more. `steps` receives those of its hand-over. */
   async function onVolume(volume: Partial<VolumeRecord> = {}, canBackUp = true) {
@@ -180,7 +207,7 @@ describe('a slot with a replicated volume', () => {
       rootOf: () => root,
       isRecovering: () => false,
       sizeBytesOf: () => undefined,
-      writtenSince: vi.fn(async () => ({ id: 'a', period: 7, written: [{ offset: 0, length: 4096 }] })),
+      writtenSince: vi.fn(async () => ({ id: VOLUME_ID, period: 7, written: [{ offset: 0, length: 4096 }] })),
       close: async () => void steps.push('unmount'),
     };
     const propose: BackupContext['propose'] = (command) => {
@@ -233,6 +260,37 @@ describe('a slot with a replicated volume', () => {
       expect(request).toMatchObject({ previous: root, baseline: { root } });
     });
 
+    /** Backs up a change. Returns that backup, and functions that put back the stamp as it was before it and during its commit. */
+    async function backUpChange({ ctx, root, path }: Awaited<ReturnType<typeof onVolume>>) {
+      const stamps = await openLocalData(root, ctx.log);
+      const before = await stamps.stamps();
+      let during = before;
+      const propose: BackupContext['propose'] = async (command) => {
+        during = await stamps.stamps();
+        return await ctx.propose(command);
+      };
+      writeFileSync(join(path, 'n'), 'backed up');
+      const backup = await cluster.scheduler({ ...ctx, propose }).backUpNow(SET);
+      writeFileSync(join(path, 'n'), 'written after the restart');
+      const putBack = (saved: typeof before) => Promise.all(saved.map((stamp) => stamps.write(stamp)));
+      return { backup, rollBack: () => putBack(before), cutPower: () => putBack(during) };
+    }
+
+    it('makes no branch of a backup that was recorded just before a power cut', async () => {
+      await nextCapture(async (given) => (await backUpChange(given)).cutPower());
+      expect(branches()).toEqual([]);
+    });
+
+    it('makes a branch of a backup whose writes the volume has lost', async () => {
+      const lost: string[] = [];
+      await nextCapture(async (given) => {
+        const { backup, rollBack } = await backUpChange(given);
+        lost.push(backup.root);
+        await rollBack();
+      });
+      expect(branches()).toEqual(lost);
+    });
+
     it('has no baseline in a volume of another id', async () => {
       const { request } = await nextCapture(({ ctx }) =>
         ctx.volumes.writtenSince.mockResolvedValue({ id: 'b', period: 1, written: [] }),
@@ -249,6 +307,22 @@ describe('a slot with a replicated volume', () => {
       const failing = nextCapture(({ ctx }) => ctx.volumes.writtenSince.mockRejectedValue(new Error('not connected')));
       await expect(failing).rejects.toThrow('not connected');
     });
+  });
+
+  it.each([
+    ['no branch if the volume has its writes', VOLUME_ID, 0],
+    ['a branch if the slot has another volume by then', 'b'.repeat(32), 1],
+  ])('has a backup that is committed after a failover become %s', async (_name, id, count) => {
+    const { ctx } = await onVolume({ id });
+    const propose: BackupContext['propose'] = (command) => {
+      failOver();
+      return ctx.propose(command);
+    };
+    const state = () => ({ ...cluster.records.latest, cluster: { ...cluster.records.latest.cluster, version: 15 } });
+    const peer = { ...ctx.peer, state } as BackupContext['peer'];
+    await Promise.allSettled([cluster.scheduler({ ...ctx, peer, propose }).backUpNow(SET)]);
+    expect(cluster.slot.state).toMatchObject({ node: TARGET });
+    expect(branches()).toHaveLength(count);
   });
 
   it('is handed over without a backup', async () => {

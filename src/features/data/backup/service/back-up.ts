@@ -1,7 +1,7 @@
-import { activeVolume } from '#core/state/replicated-volumes.ts';
+import { activeVolume, BACKUP_VOLUME_VERSION } from '#core/state/replicated-volumes.ts';
 import { successorsOf } from './standby-policy.ts';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
-import type { LocalStamp } from '#core/backup/start.ts';
+import { isSaved, type LocalStamp } from '#core/backup/start.ts';
 import {
   BACKUP_SPAN_VERSION,
   type BackupRecord,
@@ -16,7 +16,7 @@ import type { Command } from '#model/commands.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { baselineOf, noteSavedHere, readBaselines, withBaseline } from './baselines.ts';
-import { type BackupContext, newestOf } from './context.ts';
+import { type BackupContext, epochIdFor, newestOf } from './context.ts';
 import { retryAfterRepair } from './differing-files.ts';
 import { withLoss } from './measure-loss.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
@@ -40,7 +40,7 @@ export async function backUp(
   found: LocalStamp,
   writer: (Writer & { readonly generation: Generation; readonly isUnrecorded?: boolean }) | undefined,
   signal: AbortSignal,
-  entryOf = (backup: TakenBackup): Command => ordinaryEntry(found, backup),
+  entryOf?: (backup: TakenBackup) => Command,
   onProgress?: () => void,
 ): Promise<BackupRecord> {
   const { peer, clock, log } = ctx;
@@ -50,6 +50,8 @@ export async function backUp(
   // An earlier snapshot may have been recorded although the reply was lost. Its record can arrive at any time, so this is
   // evaluated again at each step.
   function currentStamp(): LocalStamp {
+    // On a new mount of a replicated volume, `root` can be an older backup than the one that the files descend from.
+    if (found.parent === newest()?.root) return found;
     if (found.root !== null && backupOf(peer.state().dataSets.get(set), found.root) !== undefined)
       return { ...found, parent: found.root };
     const late = ancestors.find((root) => root === newest()?.root);
@@ -122,9 +124,13 @@ export async function backUp(
   }
   const replicatedAt = clock.mono();
   const record = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at, spanMs });
+  if (settled && equalsExpiredBackup(ctx, { ...stamp, root: taken.root, settled })) return record;
   const backup = await withLoss(ctx, set, record, { isStopped: settled, isReread: found.root === null }, signal);
   ctx.unconfirmed.proposed(set, backup, ancestors);
-  const recorded = commit(ctx, `the backup of ${set}`, entryOf(backup));
+  const isOnAllCopies = !settled && taken.flushError === undefined;
+  const volumeId =
+    isOnAllCopies && clusterSupports(peer.state(), BACKUP_VOLUME_VERSION) ? baselines?.next.volume : undefined;
+  const recorded = commit(ctx, `the backup of ${set}`, entryOf?.(backup) ?? ordinaryEntry(found, backup, volumeId));
   // A master that dies now never replies, and a start may be waiting for this data, so the wait can be aborted if no
   // replica is running. With a running replica it cannot: the final backup would get the same sequence number and
   // become a branch.
@@ -145,6 +151,13 @@ export async function backUp(
 /** For data that the slot no longer uses. Its stamp stays as it is, and the members of its group run on other data meanwhile. */
 export const backUpSetAside = (ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<BackupRecord> =>
   backUp({ ...ctx, local: { ...ctx.local, write: async () => {} }, isSetAside: true }, stamp, undefined, signal);
+
+/** Whether the files equal a backup that those of a later generation have replaced. They then hold nothing for a branch. */
+function equalsExpiredBackup(ctx: BackupContext, stamp: LocalStamp): boolean {
+  const set = ctx.peer.state().dataSets.get(stamp.set);
+  if (stamp.root === null || backupOf(set, stamp.root) !== undefined) return false;
+  return isSaved(stamp, epochIdFor(ctx, stamp.generation), set);
+}
 
 function nextSequence(ctx: BackupContext, stamp: LocalStamp, generation: Generation): number {
   const newest = newestOf(ctx, stamp.set);
@@ -182,7 +195,16 @@ function recordOf(
   };
 }
 
-function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Command {
+function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup, volumeId: string | undefined): Command {
   const { slot } = partsOfDataSet(set);
-  return { type: 'backup.commit', by: backup.source, at: backup.at, taskId, slot, set, backup };
+  return {
+    type: 'backup.commit',
+    by: backup.source,
+    at: backup.at,
+    taskId,
+    slot,
+    set,
+    backup,
+    ...(volumeId && { volumeId }),
+  };
 }

@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises';
 import { openLocalData } from '#adapters/data-dir/local-data.ts';
-import { canReuseLocalData, isSameReplica, type LocalStamp, withNewestBase } from '#core/backup/start.ts';
+import { canReuseLocalData, isRolledBack, isSameReplica, type LocalStamp, withNewestBase } from '#core/backup/start.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { epochIdOf } from '#core/state/epoch-id.ts';
@@ -88,8 +88,10 @@ async function stampVolume(
   const epochId = epochIdOf(state.cluster, generation.epoch);
   const isSame = before !== undefined && isSameReplica(replica, epochId, before);
   const parts = withRemovedVolumes(ctx, before, await partsOf(ctx, runtime, replica, { stamp: before }, signal));
-  // The volume descends from every backup that is recorded, whichever of them its stamp knows.
-  const parent = newestOf(ctx, set)?.root ?? null;
+  const newest = newestOf(ctx, set);
+  // The volume descends from every backup that is recorded, whichever of them its stamp knows, unless its disk has lost writes.
+  const hasLostWrites = before !== undefined && newest !== undefined && isRolledBack(before, newest, undefined);
+  const parent = hasLostWrites ? before.parent : (newest?.root ?? null);
   const recorded = (before?.root && backupOf(state.dataSets.get(set), before.root)?.root) ?? null;
   const baseline = baselineOf(ctx, before);
   const settled = before?.settled ? recorded : null;
