@@ -53,12 +53,10 @@ describe('updates', { timeout: 180_000 }, () => {
   });
 
   it('apply fails with the update, and prints the way back', async () => {
-    const ran = await cluster.cli(
-      1,
-      ['apply', '-f', '-'],
-      JSON.stringify({ ...db('3'), command: ['false'], restart: 'no' }),
-    );
-    expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/update of db paused.*rollback db --to 3/) });
+    const document = JSON.stringify({ ...db('3'), command: ['false'], restart: 'no' });
+    const stderr = expect.stringMatching(/update of db paused.*rollback db --to 3/);
+    for (const stdout of ['db updated\n', 'db unchanged\n'])
+      expect(await cluster.cli(1, ['apply', '-f', '-'], document)).toMatchObject({ code: 1, stdout, stderr });
     await ok('rollback', 'db', '--to', '3');
     expect(await ok('history', 'db')).toMatch(/\n4 .* failed .*code 1.*\n5 .* completed .*rollback to 3/);
   });

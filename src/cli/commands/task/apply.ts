@@ -48,8 +48,8 @@ export function applyCommand(program: Command): void {
           );
           done = change.changed ? 'updated' : 'unchanged';
           const { update } = done === 'updated' ? await client.get<TaskView>(`/v1/tasks/${existing.id}`) : existing;
-          if (update?.status === 'updating' || update?.revision !== existing.update?.revision)
-            updated.push(existing.id);
+          const isUnfinished = update?.status === 'updating' || update?.status === 'paused';
+          if (isUnfinished || update?.revision !== existing.update?.revision) updated.push(existing.id);
           if (existing.desired === 'stopped') {
             await client.json('POST', `/v1/tasks/${existing.id}/start`);
             done = done === 'updated' ? 'updated and started' : 'started';
