@@ -17,7 +17,10 @@ import { SOCKET_VIEW_DOCUMENT_FIELDS } from './task-socket-view.ts';
 const Update = Type.Partial(
   Type.Object({
     parallelism: Whole(0, LIMITS.replicasPerTask, 'Replicas replaced at a time; 1 by default, 0 for all.'),
-    failureAction: OneOf(['rollback', 'pause', 'continue'], 'What a failed update does; rollback by default.'),
+    failureAction: OneOf(
+      ['rollback', 'pause', 'continue'],
+      'What a failed update does; rollback by default, which pauses if the new version could reach data.',
+    ),
     delay: Duration(0, MAX_UPDATE_MS, 'Pause between batches; 0s by default.'),
     monitor: Duration(0, MAX_UPDATE_MS, 'How long a new replica must stay healthy; 5s by default.'),
     drain: Duration(0, MAX_UPDATE_MS, 'Time without new connections before a replica is stopped; 2s by default.'),

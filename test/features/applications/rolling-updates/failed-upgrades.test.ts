@@ -186,6 +186,26 @@ it.each<[string, Partial<TaskSpec>, Partial<TaskSpec>, Partial<ReplicaFact>, num
   expect(outcome()).toMatchObject(PLAIN);
 });
 
+describe.each(['noReplication', 'noBackup'] as const)("the owner's choice %s", (field) => {
+  const choice = { [field]: true };
+
+  it('does not keep a failed limit in place, and outlasts its rollback', () => {
+    const { upgrade, fail, outcome, task } = deployed(NO_BACKUP);
+    upgrade({ ...choice, memoryBytes: 1 << 24 }, {});
+    fail();
+    expect(outcome()).toMatchObject(PLAIN);
+    expect(task().spec).toMatchObject(choice);
+  });
+
+  it('does not return with a revision that had it', () => {
+    const { run, send, task } = deployed({ ...NO_BACKUP, ...choice });
+    run(update('app', { ...DATA, args: ['new'] }));
+    send('task.rollback', { to: 1, withData: false });
+    expect(task().spec.args).toEqual(['old']);
+    expect(task().spec).not.toHaveProperty(field);
+  });
+});
+
 describe('a failed version stays, and no data goes back,', () => {
   const NEVER_STARTED = { state: 'failed', startedAt: null } as const;
   const CONTAINER = { runtime: 'docker', image: 'app:1' } as const;

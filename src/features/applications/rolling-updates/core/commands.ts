@@ -167,10 +167,14 @@ function beginRollback(change: Change, failed: TaskRecord, { to, slots, restore 
   record(change, task, 'rollout.failed', `${why}; rolling back to revision ${to}${data}`);
 }
 
-/** The spec after a rollback to `old`. The name, replica count, backup policy and replication stay, if `old` can have them. */
-export function revertedSpec(now: TaskSpec, { replication: _, ...old }: TaskSpec): TaskSpec {
-  const { name, replicas, backup, replication } = now;
-  const spec = { ...old, name, replicas };
+/**
+ * The spec after a rollback to `earlier`. The name, the replica count and the owner's choices against protection stay. So do the backup
+ * policy and replication, if `earlier` can have them.
+ */
+export function revertedSpec(now: TaskSpec, earlier: TaskSpec): TaskSpec {
+  const { replication: _replication, noReplication: _noReplication, noBackup: _noBackup, ...old } = earlier;
+  const { name, replicas, backup, replication, noReplication, noBackup } = now;
+  const spec = { ...old, name, replicas, ...(noReplication && { noReplication }), ...(noBackup && { noBackup }) };
   if (backup === undefined) return spec;
   if (replication !== undefined) {
     const policy = old.runtime === now.runtime ? backup : (old.backup ?? { ...backup, before: [], after: [] });
