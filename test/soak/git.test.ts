@@ -212,7 +212,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
       const withVolume = (volume: string) => ({ 'notes/compose.yaml': notes({ volumes: ['./www:/www:ro', volume] }) });
       expect(await push(withVolume('./other:/data'), 'notes')).toMatchObject({
         state: 'held',
-        detail: expect.stringContaining('would no longer be mounted'),
+        detail: expect.stringContaining('would start without what the application wrote'),
       });
       const privileged = { 'notes/compose.yaml': notes(), 'site/compose.yaml': site(8202, { privileged: true }) };
       expect(await push(privileged, 'site')).toMatchObject({

@@ -241,7 +241,7 @@ export class Steps {
     const renamed = ['compose', '-p', session.project.otherName];
     await this.#insist({ name: 'down', args: ['down'], runs: false });
     session.project.writeComposeFile();
-    const { code, output } = await run({ args: [...renamed, 'up', '-d'] });
+    const { code, output } = await run({ args: [...renamed, 'up', '-d', '--yes'] });
     // The folder's path has the name too.
     const withoutPaths = output.replaceAll(/\S*\/\S*/g, '');
     if (code === 0 && !withoutPaths.includes(name))

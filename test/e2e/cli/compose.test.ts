@@ -134,6 +134,17 @@ it('finds a volume by its name, in up as in the page, and keeps an external one 
   expect(await renamed.volumes()).toEqual(['album_media']);
 });
 
+it('asks before a renamed volume starts empty, also if the stack is down and its files were not kept', async () => {
+  const task = { name: 'diary-a', service: 'a', stack: 'diary', command: ['sleep', '600'], backup: '1h' };
+  await client.json('PUT', '/v1/stacks/diary', { tasks: [{ ...task, volumes: ['diary_old:/0'] }] });
+  await cluster.untilRunning(1, 'diary-a');
+  await client.json('DELETE', '/v1/stacks/diary');
+  expect(await sharingProject('diary', { new: {} }).compose('up -d')).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/nothing would mount.*diary_old.*--yes/s),
+  });
+});
+
 it('deletes volumes without backups for good, once that is confirmed', async () => {
   const { compose } = sharingProject('cache', { data: {} }, { 'x-task-org': { backup: 'off' } });
   expect(await compose('up -d')).toMatchObject({ code: 0 });

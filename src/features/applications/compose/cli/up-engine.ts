@@ -62,7 +62,10 @@ export async function findExistingData(
   const skipped = isMovingIn ? (engine?.volumes ?? []).filter((one) => !volumes.includes(one)) : [];
   const isNewer = new Map<FoundVolume, boolean | undefined>();
   for (const one of skipped) isNewer.set(one, await hasUnimportedData(one));
-  const named = engine && { ...engine, volumes: engine.volumes.filter((one) => isNewer.get(one) !== false) };
+  const isReported = ({ name }: FoundVolume): boolean =>
+    plan.leftData?.some(({ dockerVolume }) => dockerVolume === name) === true;
+  const left = engine?.volumes.filter((one) => isNewer.get(one) !== false && !isReported(one)) ?? [];
+  const named = engine && { ...engine, volumes: left };
   // `adopt` leaves Docker's containers and volumes on purpose, and has a command that removes them.
   const isRetired =
     project.choices !== undefined &&
@@ -90,9 +93,11 @@ export async function findExistingData(
     const copied = [...paths, ...volumes.map(({ directory }) => directory)];
     await expectCopyable(client, { ...draft, project: project.name }, copied, engine?.writers ?? []);
   }
+  // Under Docker, a second instance has volumes of its own, but the same folders.
+  const isSeparate = isNamed && !draft.holdings.some(({ path, isData }) => path !== undefined && isData);
   return {
     view: { engine: engine ?? null, otherNames: names },
-    leavesData: leftData.length > 0 || (names.length > 0 && !isNamed),
+    leavesData: leftData.length > 0 || (names.length > 0 && !isSeparate),
     importVolumes: async (): Promise<void> => noteUndo(await importVolumes(client, volumes, note)),
   };
 }

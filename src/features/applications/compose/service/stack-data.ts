@@ -65,11 +65,15 @@ async function storedData(
   const signal = AbortSignal.timeout(READ_INDEX_MS);
   const withData = new Set<string>();
   const imageVolumes = new Map<string, string[]>();
+  const removed: ServiceData[] = [];
   for (const name of new Set([...dataOwnersOf(state, stack), ...planned])) {
     if (state.taskNames.has(name)) continue;
     const parts = await volumes.partsOf(name, signal);
     for (const volume of volumesAmong(parts)) withData.add(volume);
     imageVolumes.set(name, volumesAmong(parts.filter(isImageVolumePart)));
+    const own = volumesAmong(parts).filter((volume) => isProjectVolume(stack, volume));
+    const mounts = own.map((volume) => ({ target: `volume/${volume}`, volume }));
+    removed.push({ service: name, task: name, holder: name, image: '', mounts });
   }
   for (const { task, holder, mounts } of services) {
     const live = taskNamed(state, task);
@@ -83,7 +87,7 @@ async function storedData(
       activeVolume(state, dataSetOf(holder, 0)) !== undefined && !state.dataSets.has(dataSetOf(holder, 0));
     if (live !== undefined || hasVolume) for (const { volume } of mounts) if (!isHostPath(volume)) withData.add(volume);
   }
-  return { withData, imageVolumes };
+  return { withData, imageVolumes, removed };
 }
 
 /** Of the host paths that this deployment adds or drops, those in which a machine has files. */
@@ -156,7 +160,7 @@ export async function checkStackData(
   const before = servicesOf(api, stack);
   const after = serviceDataOf(specs);
   const holders = after.map(({ holder }) => holder);
-  const { withData, imageVolumes } = await storedData(api, volumes, stack, before, holders);
+  const { withData, imageVolumes, removed } = await storedData(api, volumes, stack, before, holders);
   const fresh = Object.entries(request.volumes ?? {}).flatMap(([volume, one]) =>
     !withData.has(volume) && after.some(({ mounts }) => mounts.some((mount) => mount.volume === volume)) ? one : [],
   );
@@ -174,8 +178,11 @@ export async function checkStackData(
       : [],
   );
   const known = await knownVolumes(api, stack);
+  const inUse = [...Object.keys(request.volumes ?? {}), ...specs.flatMap((spec) => spec.volumes.map(({ name }) => name))];
+  const unused = removed.map((one) => ({ ...one, mounts: one.mounts.filter(({ volume }) => !inUse.includes(volume)) }));
   const inCluster = findLeftData({
-    before,
+    // If no stored files say where the services of a stack that is down had their data, only its backups do.
+    before: before.length > 0 ? before : unused,
     after,
     services,
     withData: new Set([...withData, ...(await pathsWithFiles(api, before, after))]),
