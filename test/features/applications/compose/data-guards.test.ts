@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { ApiClient } from '#client/api-client.ts';
 import { keptByDocker } from '#features/applications/compose/cli/down-volumes.ts';
+import { folderId } from '#features/applications/compose/cli/identity.ts';
 import { otherNames } from '#features/applications/compose/cli/other-names.ts';
 import { findExistingData } from '#features/applications/compose/cli/up-engine.ts';
 import { serviceMounts, translateProject } from '#features/applications/compose/translate/stack.ts';
@@ -66,6 +67,16 @@ it('finds the project under another name from before it had a group', async () =
 
 it('does not take another project for this one because a service and a volume have the same names', async () => {
   expect(await otherNames(peerWith(oldWeb, 'postgres') as never, load(fileOf('own:/a')))).toEqual([]);
+});
+
+it("finds a project whose only data is in its image's volumes by its folder alone", async () => {
+  const project = { ...load(web()), directory: import.meta.dirname };
+  const find = (id: string | undefined) => {
+    const get = async () => ({ items: [{ task: 'old-web', backups: 1 }], folders: [{ id }] });
+    return otherNames({ get } as never, project);
+  };
+  expect(await find(folderId(project.directory))).toEqual(['old']);
+  expect(await find('another')).toEqual([]);
 });
 
 it('takes a peer that does not answer for one without data only in a dry run', async () => {

@@ -15,19 +15,35 @@ const MAX_CANDIDATES = 64;
 const listVolumes = async (client: ApiClient): Promise<readonly VolumeView[]> =>
   (await client.get<Listing<VolumeView>>('/v1/volumes')).items;
 
+/** Whether the stack `name` was deployed from this project's folder, which may have been renamed. */
+async function isFromFolder(client: ApiClient, { directory }: Project, name: string): Promise<boolean> {
+  const { folders = [] } = (await fetchIdentity(client, name)) ?? {};
+  return folders.some(({ id }) => id === folderId(directory));
+}
+
+/** For a project whose only data is in its images' volumes. No name identifies those, so only the folder can. */
+async function namesOfFolder(client: ApiClient, project: Project): Promise<string[]> {
+  const tasks = (await listVolumes(client)).filter(({ backups }) => backups > 0).map(({ task }) => task);
+  const services = [...project.services.keys()];
+  if (services.some((service) => tasks.includes(taskNameOf(project.name, service)))) return [];
+  const names = tasks.flatMap((task) =>
+    services.flatMap((service) => (task.endsWith(`-${service}`) ? task.slice(0, -service.length - 1) : [])),
+  );
+  const candidates = [...new Set(names)].slice(0, MAX_CANDIDATES);
+  const matches = await Promise.all(candidates.map((name) => isFromFolder(client, project, name)));
+  return candidates.filter((_, i) => matches[i]);
+}
+
 /**
- * Whether the stack `name` came from this project's folder, which may have been renamed. Without that proof, its own folder must be
- * gone, and most of the services of both must have the same names and images.
+ * Whether the stack `name` came from this project's folder or file. Without that proof, its own folder must be gone, and most of the
+ * services of both must have the same names and images.
  */
 async function isFormerName(client: ApiClient, project: Project, name: string, isInGit: boolean): Promise<boolean> {
   const origin = await originOf(client, name);
   if (origin === undefined) return false;
   const sources = origin.source.split(',');
+  if (sources.some((path) => project.files.includes(path)) || (await isFromFolder(client, project, name))) return true;
   const { folders = [] } = (await fetchIdentity(client, name)) ?? {};
-  const isSameFolder =
-    folders.some(({ id }) => id === folderId(project.directory)) ||
-    sources.some((path) => project.files.includes(path));
-  if (isSameFolder) return true;
   const isElsewhere = client.isLocal && folders.length > 0 && !folders.some(({ isHere }) => isHere);
   if (!isInGit && (isElsewhere || sources.some((path) => existsSync(path)))) return false;
   const common = commonServices(project, name, origin).length;
@@ -59,7 +75,8 @@ export async function otherNames(client: ApiClient, project: Project, isInGit = 
     return (await deployedTasksOf(client, name)).every(({ service }) => !service || project.allServices.has(service));
   };
   try {
-    if (own.length === 0 || (await projectVolumes(client, project.name)).length > 0) return [];
+    if (own.length === 0) return await namesOfFolder(client, project);
+    if ((await projectVolumes(client, project.name)).length > 0) return [];
     // The services may have been grouped differently under the other name.
     const suffixes = [
       ...serviceMounts(project).flatMap(({ name }) => [`-${name}`, `-${name}.volumes`]),

@@ -178,7 +178,10 @@ export async function checkStackData(
       : [],
   );
   const known = await knownVolumes(api, stack);
-  const inUse = [...Object.keys(request.volumes ?? {}), ...specs.flatMap((spec) => spec.volumes.map(({ name }) => name))];
+  const inUse = [
+    ...Object.keys(request.volumes ?? {}),
+    ...specs.flatMap((spec) => spec.volumes.map(({ name }) => name)),
+  ];
   const unused = removed.map((one) => ({ ...one, mounts: one.mounts.filter(({ volume }) => !inUse.includes(volume)) }));
   const inCluster = findLeftData({
     // If no stored files say where the services of a stack that is down had their data, only its backups do.
