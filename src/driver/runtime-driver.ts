@@ -239,6 +239,7 @@ export function createRuntimeDriver(deps: {
         // A kill does not wait for a snapshot to end: it also works on a paused replica.
         const keepsData = data?.beforeStop(replicaId) ?? Promise.resolve(false);
         const kept = effect.graceful ? await keepsData : false;
+        if (!effect.graceful) await data?.beforeKill?.(replicaId);
         const memory = kept && data?.takesMemory(replicaId) === true;
         const signal = AbortSignal.timeout(effect.graceMs + STOP_SLACK_MS + (memory ? MEMORY_SAVED_MS : 0));
         const { stopSignal } = effect;

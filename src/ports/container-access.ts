@@ -15,6 +15,12 @@ export interface ContainerUser {
   readonly gid: number;
 }
 
+/** A frozen container that has no network any more. */
+export interface IsolatedContainer {
+  /** Sends the signal and thaws the container, which the supervisor must have forgotten. False if it outlasts the grace. */
+  stop(stopSignal: string, graceMs: number): Promise<boolean>;
+}
+
 /** The files and processes of one container. Needs no program inside it. Paths are the container's. */
 export interface ContainerAccess {
   stat(path: string, signal: AbortSignal): Promise<PathInfo>;
@@ -32,4 +38,6 @@ export interface ContainerAccess {
   processes(signal: AbortSignal): Promise<ProcessList>;
   /** Whether the kernel reports its processes as frozen or gone. */
   isHalted(): boolean;
+  /** Takes a frozen container's network down for good. Throws if it shares the machine's, or a command runs in it. */
+  isolate(signal: AbortSignal): Promise<IsolatedContainer>;
 }

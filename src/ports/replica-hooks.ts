@@ -40,6 +40,8 @@ export interface DataHooks {
   bringsAll(replica: DesiredReplica, signal: AbortSignal): Promise<boolean>;
   /** Cancels any snapshot, so nothing stays paused. True if the backup service, not the runtime, keeps the data. */
   beforeStop(replicaId: ReplicaId): Promise<boolean>;
+  /** A replica that is not stopped gracefully is killed once this resolves. Never throws. */
+  beforeKill?(replicaId: ReplicaId): Promise<void>;
   /** After a replica has exited for good, with 0 or as a task of a job: records a backup of all that it wrote, or throws. */
   afterCompletion(replicaId: ReplicaId, replica: DesiredReplica, signal: AbortSignal): Promise<void>;
   /** Whether the memory of a replica that is being stopped must be saved. */

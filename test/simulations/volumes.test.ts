@@ -36,6 +36,7 @@ const FOUND_BY: Record<VolumeDefect, RegExp> = {
   'bookmark-hides-writes': LOST_DATA,
   'crashed-primary-wins': LOST_DATA,
   'crash-forgotten': LOST_DATA,
+  'detached-checkpoint': LOST_DATA,
   'damage-ignored': /: (good-block|scrub): /,
   'new-checksums': /: good-block: /,
   'no-window': /: bounded-queue: /,

@@ -71,6 +71,10 @@ export function containerAccess(api: EngineApi, id: string, target: KillTarget):
       return { titles: Titles, processes: Processes ?? [] };
     },
     isHalted: () => isFrozen(target) || isAlive(target) === false,
+    isolate: async (signal) => {
+      const { isolateContainer } = await import('./container-isolation.ts');
+      return await isolateContainer(api, { id, target, pid: await access.pid(signal) }, signal);
+    },
   };
   return access;
 }

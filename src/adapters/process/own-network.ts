@@ -48,6 +48,15 @@ export function inNetworkOf(pid: number, user: User = { uid: null, gid: null }):
   return [tool('nsenter'), ...space, '--', ...become(user)];
 }
 
+/** Takes down every interface in the network of a process, also the loopback. */
+export async function disconnectNetworkOf(pid: number, signal: AbortSignal): Promise<void> {
+  const ip = (...args: string[]): Promise<string> => runProgram([...inNetworkOf(pid), tool('ip'), ...args], { signal });
+  for (const [, name = ''] of (await ip('-o', 'link', 'show')).matchAll(/^\d+: ([^:@]+)/gm))
+    await ip('link', 'set', 'dev', name, 'down');
+  if (/[<,]UP[,>]/.test(await ip('-o', 'link', 'show')))
+    throw new TaskOrgError('runtime_failed', 'an interface of its network stays up');
+}
+
 /** Throws no_runtime where the kernel does not allow it. */
 export async function needOwnNetwork(): Promise<void> {
   const command = inNewNetwork({ uid: null, gid: null });

@@ -44,6 +44,7 @@ const TO_COPY: ToCopy[] = [
   { type: 'write', offset: 4096, length: 8192, period: 7, data: undefined },
   { type: 'flush', period: 7, checkpoint: 6, confirmed: 6 },
   { type: 'hello', term: 3, isExtended: true },
+  { type: 'hello', term: 3, isExtended: true, recoversFrom: 6 },
   { type: 'write', offset: 4096, length: 4096, period: 7, data: new Uint8Array(4096), checksums: new Uint8Array(4) },
   { type: 'flush', period: 0, checkpoint: 0, confirmed: 0, bookmark: { extent: 3, period: 6 } },
   { type: 'set-aside' },
@@ -116,6 +117,7 @@ export const replicationTargets = (): FuzzTarget[] => [
     'volume-from-copy',
     [
       { type: 'state', period: 7, checkpoint: 6, confirmed: 6, changed: [[1, 7]] },
+      { type: 'state', period: 7, checkpoint: 6, confirmed: 6, changed: [[1, 7]], isExtended: true, isSurvivor: true },
       {
         type: 'state',
         period: 0,

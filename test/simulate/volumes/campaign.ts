@@ -1,7 +1,7 @@
 import { type Counts, NO_COUNTS } from './counts.ts';
 import type { VolumeDefect } from './defects.ts';
 import { BLOCKS, Disk, EXTENT_BLOCKS, PIECE_BLOCKS } from './disk.ts';
-import { injectFaults, LONGEST_FAULT_MS } from './faults.ts';
+import { injectFaults, isolate, LONGEST_FAULT_MS } from './faults.ts';
 import type { Machine } from './machine.ts';
 import type { Mount } from './mount.ts';
 import { check } from './oracle.ts';
@@ -114,6 +114,24 @@ function checkIgnoredFlushes(world: World): void {
   oracle.checkMembers('acknowledged');
 }
 
+/** The primary's cable is cut. Once it is no member, its application goes on for a moment with only its own copy. */
+function checkDetach(world: World): void {
+  const { primary, mount } = recover(world);
+  world.isApplicationBusy = true;
+  isolate(world, primary, world.now + LONGEST_FAULT_MS);
+  // With `minCopies` it may stay a member.
+  if (world.run(LONGEST_FAULT_MS / 2, () => !world.records.volume.inSync.includes(primary.id))) {
+    mount.detach();
+    world.run(500);
+    world.isApplicationBusy = false;
+    world.expect('the flushes of a detached primary complete', 1000, () => mount.isIdle);
+  }
+  world.run(primary.isolatedUntil - world.now);
+  world.moveTo = primary.id;
+  world.expect('the task moves back', RECOVERY_MS, () => world.records.volume.primary === primary.id);
+  recover(world);
+}
+
 /** Throws if an invariant is violated. */
 export function runSeed(seed: string, defect?: VolumeDefect, print?: (line: string) => void): Counts {
   const world = new World(seed, defect, print);
@@ -125,6 +143,7 @@ export function runSeed(seed: string, defect?: VolumeDefect, print?: (line: stri
   world.run(1000);
   checkScrub(world);
   checkReturn(world);
+  checkDetach(world);
   checkIgnoredFlushes(world);
   const { primary, replicas } = recover(world);
   if (world.machines.length > world.copies) {

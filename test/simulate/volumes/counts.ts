@@ -8,6 +8,8 @@ export const NO_COUNTS = {
   reopened: 0,
   /** Writes of a primary whose successor had opened the volume. */
   supersededWrites: 0,
+  /** Flushes that such a primary answered without the other copies. */
+  detachedFlushes: 0,
   refusedTerms: 0,
   added: 0,
   dropped: 0,

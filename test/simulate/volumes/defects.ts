@@ -17,6 +17,7 @@ export const VOLUME_DEFECTS = {
   'bookmark-hides-writes': 'a resync skips extents below its bookmark that were written since',
   'crashed-primary-wins': 'a primary that has crashed overwrites a member that has not',
   'crash-forgotten': 'a copy counts as closed cleanly although its recovery was interrupted',
+  'detached-checkpoint': 'a primary takes checkpoints after it was detached from its copies',
   'late-tick': 'the primary is woken a second late',
 } as const;
 export type VolumeDefect = keyof typeof VOLUME_DEFECTS;

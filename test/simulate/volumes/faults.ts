@@ -19,6 +19,14 @@ function block(from: Machine, to: Machine, until: number): void {
   from.blockedUntil.set(to, Math.max(until, from.blockedUntil.get(to) ?? 0));
 }
 
+export function isolate({ machines }: World, machine: Machine, until: number): void {
+  machine.isolatedUntil = until;
+  for (const other of machines) {
+    block(machine, other, until);
+    block(other, machine, until);
+  }
+}
+
 const anyConnection = ({ rng, machines }: World) =>
   rng.pick(machines.flatMap(({ mount }) => [...(mount?.primary?.connections.values() ?? [])]));
 
@@ -67,16 +75,7 @@ const FAULTS: Readonly<Record<string, readonly [weight: number, inject: Fault]>>
   'slow disk': [2, (_, machine, until) => (machine.slowUntil = Math.max(until, machine.slowUntil))],
   'full disk': [1, (_, machine, until) => (machine.fullUntil = until)],
   'one-way partition': [3, ({ rng, machines }, from, until) => block(from, rng.pick(machines) ?? from, until)],
-  isolation: [
-    2,
-    ({ machines }, machine, until) => {
-      machine.isolatedUntil = until;
-      for (const other of machines) {
-        block(machine, other, until);
-        block(other, machine, until);
-      }
-    },
-  ],
+  isolation: [2, isolate],
   'broken connection': [3, (world) => anyConnection(world)?.reset()],
   'silent connection': [1, (world) => Object.assign(anyConnection(world) ?? {}, { isSilent: true })],
   'no majority': [1, (world, _, until) => (world.noMajorityUntil = until)],

@@ -17,6 +17,7 @@ export class Mount {
   /** Undefined until it has read the device. */
   history: History | undefined;
   readonly #machine: Machine;
+  #isDetached = false;
   #requests = 0;
   #opening: number | undefined;
   #write: { readonly request: number; readonly write: Write } | undefined;
@@ -44,14 +45,20 @@ export class Mount {
     if (world.defect === 'read-before-checkpoint') this.answered(this.#opening);
   }
 
+  /** Nobody relies on its flushes from now on. Its copy stays, as after a crash before it is set aside, and has to be resynced. */
+  detach(): void {
+    this.#isDetached = true;
+    this.primary?.post({ type: 'detach' });
+  }
+
   answered(request: number): void {
     const { oracle, counts } = this.#machine.world;
     const writes = this.#flushes.get(request);
     if (request === this.#write?.request) this.#write = undefined;
     else if (this.history !== undefined && writes !== undefined) {
       this.#flushes.delete(request);
-      counts.flushes++;
-      oracle.acknowledged(this.history, writes);
+      counts[this.#isDetached ? 'detachedFlushes' : 'flushes']++;
+      if (!this.#isDetached) oracle.acknowledged(this.history, writes);
     } else if (request === this.#opening && this.history === undefined && this.term > oracle.history.term) {
       this.history = oracle.opened(this.term, this.#machine);
       counts.mounts++;

@@ -63,6 +63,7 @@ export class Primary {
       for (const link of state.links.values())
         if (link.acked > 0 && !state.record.inSync.includes(link.node)) link.acked = state.seq + 1;
     const effects = stepPrimary(state, event, world.now);
+    if (world.defect === 'detached-checkpoint' && state.isDetached) state.checkpoint = state.period;
     this.#copy.hasRecovered = state.recovery === 'done';
     if (event.type === 'written' && state.recovery !== 'done') world.counts.adoptedPieces++;
     if (event.type !== 'tick' || effects.length > 0) world.trace?.(id, { term: this.term, event, effects });

@@ -114,6 +114,7 @@ export function createReplicationService(
       },
       // The container can be created only once its directories exist.
       bringsAll: async (replica, signal) => !isConcerned(replica) && (await backup.hooks.bringsAll(replica, signal)),
+      beforeKill: async (replicaId) => await loaded?.beforeKill(replicaId),
     },
     preStart: async (replica, { runtime, signal }) => {
       await protectBeforeFirstStart(ctx, replica, runtime, signal);

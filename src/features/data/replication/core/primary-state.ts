@@ -181,6 +181,8 @@ export interface PrimaryState {
   readers: readonly { readonly request: number; readonly piece: number; readonly since: number }[];
   /** Whether the first checkpoint of this term is complete. */
   isOpen: boolean;
+  /** It has been replaced, and only its own copy gets writes. No period is confirmed and no checkpoint taken any more. */
+  isDetached: boolean;
   /** Whether this machine's CPUs or disks are under pressure. */
   isBusy: boolean;
   /** Number of the latest flush, and of the latest that every member has acknowledged. */
@@ -232,6 +234,8 @@ export type PrimaryEvent =
   /** A piece of its own copy has been read. `request` is answered once the piece is repaired, or no copy can do that. */
   | { readonly type: 'checked'; readonly piece: number; readonly isDamaged: boolean; readonly request?: number }
   | { readonly type: 'recovered' }
+  /** Only once it is no member, and its application can reach nobody: later flushes are answered without the other copies. */
+  | { readonly type: 'detach' }
   /** A committed record of this term. Old ones are ignored. */
   | { readonly type: 'record'; readonly record: PrimaryState['record'] }
   | { readonly type: 'plan'; readonly plan: CopyPlan }

@@ -59,6 +59,7 @@ export function createPrimary({ self, own, hasCrashed, damaged, ...given }: Prim
     suspects: new Set(damaged.filter((node) => node !== self)),
     readers: [],
     isOpen: false,
+    isDetached: false,
     isBusy: false,
     seq: 1,
     completed: 0,
@@ -73,6 +74,7 @@ export function createPrimary({ self, own, hasCrashed, damaged, ...given }: Prim
 export function stepPrimary(state: PrimaryState, event: PrimaryEvent, now: number): PrimaryEffect[] {
   const step: Step = { state, now, effects: [] };
   handle(step, event);
+  if (state.isDetached) return continueDetached(step);
   maintainLinks(step);
   completeFlushes(step);
   // A checkpoint begins only between writes, so that no write with the earlier mark follows its flush.
@@ -88,6 +90,19 @@ export function stepPrimary(state: PrimaryState, event: PrimaryEvent, now: numbe
   advanceRecovery(step);
   proposeChanges(step);
   return step.effects;
+}
+
+/** `completed` stays, so it shows whether there are writes that the members lack. */
+function continueDetached(step: Step): PrimaryEffect[] {
+  const { state, effects } = step;
+  const { waiters, local } = state;
+  for (let first = waiters[0]; first !== undefined && first.seq <= local.acked; first = waiters[0]) {
+    waiters.shift();
+    if (first.request !== undefined) effects.push({ type: 'answer', request: first.request });
+  }
+  startWrite(step);
+  advanceRepairs(step);
+  return effects;
 }
 
 function handle(step: Step, event: PrimaryEvent): void {
@@ -107,6 +122,11 @@ function handle(step: Step, event: PrimaryEvent): void {
       break;
     case 'recovered':
       state.recovery = 'done';
+      break;
+    case 'detach':
+      for (const link of state.links.values()) disconnect(step, link, 'this primary has been replaced');
+      state.links.clear();
+      state.isDetached = true;
       break;
     case 'checkpoint':
       checkpoint(step, event.request);

@@ -115,6 +115,10 @@ export interface ServerCalls {
   close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;
   /** Closes it too, but resolves once the members have its final state, which may be before the engine lets go of it. */
   handOver(request: { readonly mountId: string }): Promise<void>;
+  /** From now on the mount's flushes reach only this machine's disk. For a copy that is no member, once the slot runs elsewhere. */
+  detach(request: { readonly mountId: string }): Promise<void>;
+  /** Flushes and ends a detached mount. True if it has writes that the other copies lack: its copy then gets another id. */
+  setAside(request: { readonly mountId: string }): Promise<boolean>;
   /** Resolves when everything written to the file system so far is on every member. */
   flush(request: { readonly set: DataSetId }): Promise<void>;
   /** As in `MountedVolumes`. */

@@ -96,8 +96,7 @@ export class VolumeServer {
       if (socket.destroyed) return;
       const onDamage = (damage: string): void => log({ damage }, 'a copy is damaged, and is resynced; check this disk');
       await serveCopy(socket, await this.#opener.toFollow(set, id, onDamage), term).catch(async (error: unknown) => {
-        // The agent saves a copy of an unknown volume as a branch.
-        if (error instanceof DivergedCopy) await this.#opener.rename(id, randomBytes(16).toString('hex'));
+        if (error instanceof DivergedCopy) await this.#setAside(id);
         throw error;
       });
     };
@@ -111,6 +110,11 @@ export class VolumeServer {
         if (this.#followed.get(id) === socket) this.#followed.delete(id);
         socket.destroy();
       });
+  }
+
+  /** The agent saves a copy of an unknown volume as a branch. */
+  #setAside(id: string): Promise<void> {
+    return this.#opener.rename(id, randomBytes(16).toString('hex'));
   }
 
   async #openFiles(request: OpenRequest, interrupted?: InterruptedMount): Promise<CopyFiles> {
@@ -139,6 +143,12 @@ export class VolumeServer {
     const volume = this.#mounts.get(set);
     if (volume?.phase !== 'mounted') throw new Error(`the replicated volume of ${set} is not mounted here`);
     return volume;
+  }
+
+  #runnerOf(mountId: string): { volume: MountedVolume; runner: PrimaryRunner } {
+    const volume = this.mounts().find((one) => one.mountId === mountId);
+    if (volume?.phase !== 'mounted' || volume.runner === undefined) throw new Error('that mount is gone');
+    return { volume, runner: volume.runner };
   }
 
   readonly calls: Omit<ServerCalls, 'hello'> = {
@@ -175,6 +185,16 @@ export class VolumeServer {
       const volume = this.mounts().find((one) => one.mountId === mountId);
       if (volume !== undefined)
         await new Promise<void>((resolve, reject) => volume.close(resolve).then(resolve, reject));
+    },
+    detach: async ({ mountId }) => this.#runnerOf(mountId).runner.post({ type: 'detach' }),
+    setAside: async ({ mountId }) => {
+      await flush(this.#runnerOf(mountId).volume.dir);
+      // A primary that has connected meanwhile has ended the mount, and may be resyncing the copy.
+      const { volume, runner } = this.#runnerOf(mountId);
+      const { isDetached, isDirty, completed, seq } = runner.state;
+      if (!isDetached || (!isDirty && completed === seq)) return false;
+      await this.#whileUnused(volume.id, () => this.#setAside(volume.id));
+      return true;
     },
     flush: async ({ set }) => void (await flush(this.#mounted(set).dir)),
     writtenSince: async ({ set, since }) => writtenSince(this.#mounted(set), since),

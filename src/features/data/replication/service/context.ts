@@ -4,12 +4,14 @@ import type { ReplicationPolicy } from '#model/task-replication.ts';
 import type { SpaceKeeper } from '#storage/blobs/space-keeper.ts';
 import type { VolumeData } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import type { LastStates } from './last-states.ts';
 import type { Mounter } from './mounter.ts';
 import type { ServerLink } from './server-link.ts';
 
 export interface ReplicationContext extends FeatureContext {
   readonly link: ServerLink;
   readonly mounter: Mounter;
+  readonly lastStates: LastStates;
   readonly data: VolumeData;
   readonly budget: ReadingBudget;
   readonly space: Pick<SpaceKeeper, 'ledger' | 'makeRoom'>;

@@ -101,8 +101,10 @@ export class MountReconciler {
       tracked.sent = reason;
       link.send('close', { mountId, force: true });
     };
+    const isElsewhere = holder !== undefined && holder !== driver.peer.self;
+    if (isElsewhere && this.#ctx.lastStates.save(set) !== undefined) return;
     // In both cases the lease of the replica here has ended, so nothing that runs can see an error.
-    if (holder !== undefined && holder !== driver.peer.self) return abort('the task runs elsewhere');
+    if (isElsewhere) return abort('the task runs elsewhere');
     if (volume !== undefined && volume.mountId !== mountId) return abort('it has another primary');
     const isUsed =
       volume?.active !== undefined || ownerOf(state, set)?.task.spec.replication !== undefined || prepared.has(set);

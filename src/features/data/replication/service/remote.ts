@@ -55,6 +55,7 @@ export const METHODS = {
       };
       if (!isPrimary()) await driver.readCurrent();
       if (!isPrimary()) throw refusal('it does not know this machine as the primary');
+      if (ctx.lastStates.save(grant.set) !== undefined) throw refusal('it is saving the last state of its replica');
       const [missing] = missingForReplication();
       if (missing !== undefined) throw refusal(`it lacks ${missing}`);
       const noRoom = await whyNoRoom(ctx, question);

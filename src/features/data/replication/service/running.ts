@@ -1,3 +1,5 @@
+import { parseReplicaId } from '#core/reconcile/replica-id.ts';
+import type { ReplicaId } from '#core/reconcile/types.ts';
 import { REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
@@ -14,6 +16,7 @@ import { dataRootOf } from '../server/control.ts';
 import { compareCopies } from './comparisons.ts';
 import type { ReplicationContext } from './context.ts';
 import { createIdleCopyCheck } from './idle-copies.ts';
+import { LastStates } from './last-states.ts';
 import { Leftovers } from './leftovers.ts';
 import { MountReconciler } from './mount-reconciler.ts';
 import { Mounter } from './mounter.ts';
@@ -33,10 +36,12 @@ const ROUND_MS = 10_000;
 export function startReplication(deps: FeatureContext, link: ServerLink, backup: BackupService) {
   const { driver, clock, fast, log } = deps;
   const closing = new AbortController();
+  const mounter = new Mounter(deps, link);
   const ctx: ReplicationContext = {
     ...deps,
     link,
-    mounter: new Mounter(deps, link),
+    mounter,
+    lastStates: new LastStates({ ...deps, link, mounter, closing: closing.signal }),
     data: backup.volumeData,
     budget: backup.budget,
     space: backup.space,
@@ -127,6 +132,11 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
           reconcileIn(DEBOUNCE_MS);
         }
       });
+    },
+    beforeKill: async (replicaId: ReplicaId): Promise<void> => {
+      const replica = parseReplicaId(replicaId);
+      const task = replica && driver.peer.state().tasks.get(replica.taskId);
+      if (replica && task) await ctx.lastStates.save(dataSetOf(task.spec.name, replica.slot));
     },
     giveUpCopy: giveUpCopy.bind(null, ctx),
     keepMounted: (set: DataSetId, signal: AbortSignal): string => {
