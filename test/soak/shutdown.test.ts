@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { peerDataDir } from '#chaos/scenario/host-peer.ts';
 import { peerProgram } from '#chaos/scenario/peer-command.ts';
 import { until } from '#chaos/scenario/until.ts';
+import { obstructBackups } from '#test/campaign/commands/files.ts';
 import { cli, TestCluster } from '#test/fixtures/cluster.ts';
 import { fleetOnHosts } from '#test/fixtures/fleet.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
@@ -95,7 +96,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a shutdown', { timeout: 400_00
         env: { PORT: `${PORTS[name]}` },
         volumes: ['data:/data'],
         backup: { every: '1h' },
-        ...(name === 'replicated' && { replication: 'sync' }),
+        replication: name === 'replicated' ? 'sync' : 'none',
       });
       const urls = HOSTS.map((host) => urlOf(host, name));
       logs.set(
@@ -148,6 +149,55 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a shutdown', { timeout: 400_00
     }
   });
 });
+
+it.skipIf(lacks('soak', 'linux'))(
+  'a task with replication: none leaves a machine that shuts down only with its last backup',
+  { timeout: 300_000 },
+  async () => {
+    const cluster = new TestCluster();
+    onTestFinished(() => cluster.dispose());
+    await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
+    const backup = { every: '1h', powerCutWait: '0s' };
+    const task = await new Counter(cluster, 'files').run({ replication: 'none', backup });
+    const machine = async (): Promise<number> =>
+      Number((await cluster.untilRunning(task.via, 'files')).slots[0]?.node?.at(-1));
+
+    async function shutDown(node: number): Promise<void> {
+      task.via = (node % 3) + 1;
+      cluster.fleet.setReachable([node], false);
+      expect(await cluster.attempt(cluster.dataDir(node), ['--shutdown'])).toMatchObject({ code: 0 });
+    }
+
+    /** Returns the command that continues from the backup. */
+    async function shutDownWithoutBackup(node: number): Promise<string> {
+      await task.cli('backup', 'now', 'files');
+      const removeObstruction = obstructBackups(join(cluster.dataDir(node), 'volumes/files.0/data'));
+      await task.counts();
+      await shutDown(node).finally(removeObstruction);
+      const wayOn = /shut down without a last backup.*task-org (restore files --backup \w+)/;
+      return await until('it waits', WAIT_MS, async () => wayOn.exec(await task.cli('inspect', 'files'))?.[1]);
+    }
+
+    const first = await machine();
+    await shutDownWithoutBackup(first);
+    await cluster.restart(first);
+    await task.counts();
+    await cluster.fleet.untilAlive(3);
+
+    // Nothing is handed over, so the others rely on the report of the last backup.
+    const second = await machine();
+    const others = HOSTS.filter((node) => node !== second);
+    await Promise.all([...others, second].map(shutDown));
+    await Promise.all(others.map((node) => cluster.restart(node)));
+    await task.counts();
+    await cluster.restart(second);
+    await cluster.fleet.untilAlive(3);
+
+    const command = await shutDownWithoutBackup(await machine());
+    await task.cli(...command.split(' '), '--yes');
+    await cluster.untilRunning(task.via, 'files');
+  },
+);
 
 it.skipIf(lacks('soak', 'release', 'volumes'))(
   'a shutdown hands tasks over to machines and a master of 0.4.0',

@@ -1,4 +1,5 @@
-import { isDataToHandOver, owedAfter } from '#core/backup/hand-over.ts';
+import { isDataToHandOver, type OwedSlot, owedAfter, unsavedAfterShutdown } from '#core/backup/hand-over.ts';
+import { recordSaved } from '#core/backup/record-saved.ts';
 import { type DataStamp, canReuseLocalData, isSameReplica } from '#core/backup/start.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import { epochIdOf } from '#core/state/epoch-id.ts';
@@ -27,6 +28,8 @@ const LAST_WORDS = 0.5;
 const FAILED_HAND_OVERS = 0.25;
 
 export class SimBackups {
+  /** The machines on which the last backup of every move and shutdown fails. */
+  readonly failingOn = new Set<Machine>();
   readonly #world: World;
   readonly #rng: Rng;
   readonly #rule: HandOverRule;
@@ -106,11 +109,12 @@ export class SimBackups {
     return this.#localData.get(`${machine.id}/${dataSetOf(spec.name, slot)}`);
   }
 
-  /** After a replica has ended. `then`: at once, unless its slot is moved. */
+  /** After a replica has ended. `then`: at once, unless its slot is moved or its machine shuts down. */
   handOver(machine: Machine, replicaId: ReplicaId, then: () => void): void {
     const { peer } = machine;
-    const owed = peer && owedAfter(peer, replicaId);
-    if (peer === undefined || owed === undefined) return then();
+    if (peer === undefined || this.failingOn.has(machine)) return then();
+    const owed = owedAfter(peer, replicaId);
+    if (owed === undefined) return this.#saveAtShutdown(machine, unsavedAfterShutdown(peer, replicaId), then);
     if (this.#world.faultsOn && this.#rng.next() < FAILED_HAND_OVERS) return then();
     const { set, task, slot } = owed;
     const { generation } = slot;
@@ -122,6 +126,20 @@ export class SimBackups {
     const backup = last && { backup: { ...last, generation } };
     const release = { type: 'slot.release', taskId: task.id, slot: slot.slot, generation, reason: 'moved', ...backup };
     this.#world.propose(machine, release, then);
+  }
+
+  #saveAtShutdown(machine: Machine, unsaved: OwedSlot | undefined, then: () => void): void {
+    if (unsaved === undefined) return then();
+    const { set, task } = unsaved;
+    const { slot, generation } = unsaved.slot;
+    const saved = { type: 'feature', name: recordSaved.name, body: { taskId: task.id, slot, generation } };
+    const report = (): void => this.#world.propose(machine, saved, then);
+    const local = this.#localData.get(`${machine.id}/${set}`);
+    const backup = local && sameGeneration(local.generation, generation) && this.#snapshot(machine, local);
+    if (!backup) return report();
+    this.#world.propose(machine, { type: 'backup.commit', taskId: task.id, slot, set, backup }, (result) =>
+      result.ok && result.result.ok ? report() : then(),
+    );
   }
 
   #later(machine: Machine, replica: DesiredReplica, local: SimulatedData): void {

@@ -10,6 +10,7 @@ import { dataSetLocation } from '../state/data-location.ts';
 import { isShuttingDown } from '../state/shutdown.ts';
 import { epochIdOf } from '../state/epoch-id.ts';
 import type { ClusterState } from '../state/types.ts';
+import { machineWithUnsavedData } from '../state/unsaved-data.ts';
 import { type DataStamp, canReuseLocalData } from './start.ts';
 
 // In a planned move (`migrate`, a drain), a slot with data leaves a live machine only after a hand-over: one log entry
@@ -53,6 +54,21 @@ export function owedAfter(view: LocalView, replicaId: ReplicaId): OwedSlot | und
   const owed = replica && owedHere(view, replica);
   if (replica === undefined || owed === undefined) return undefined;
   return sameGeneration(replica.generation, owed.slot.grewFrom ?? owed.slot.generation) ? owed : undefined;
+}
+
+/** The slot of a replica that a shutdown has stopped, if it waits for this machine until its final backup is reported. */
+export function unsavedAfterShutdown(
+  view: LocalView & { isStoppingTasks(): boolean },
+  replicaId: ReplicaId,
+): OwedSlot | undefined {
+  if (!isShuttingDown(view.state(), view.self) || !view.isStoppingTasks()) return undefined;
+  const replica = parseReplicaId(replicaId);
+  const task = replica && view.state().tasks.get(replica.taskId);
+  const slot = replica && task?.slots[replica.slot];
+  if (replica === undefined || task?.spec.backup === undefined || slot === undefined) return undefined;
+  if (!sameGeneration(replica.generation, slot.grewFrom ?? slot.generation)) return undefined;
+  const isAwaited = machineWithUnsavedData(view.state(), { task, slot }) === view.self;
+  return isAwaited ? { set: dataSetOf(task.spec.name, slot.slot), task, slot } : undefined;
 }
 
 /**

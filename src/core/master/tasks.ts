@@ -29,8 +29,9 @@ import { evacuationLimit, LEAVING_MS } from './evacuation.ts';
 import { describeMove } from '#model/cause.ts';
 import type { Rejection } from '../scheduling/types.ts';
 import { causeField, closeCause } from '../state/causes.ts';
+import { isShuttingDown } from '../state/shutdown.ts';
 import type { TaskSlot } from '../state/types.ts';
-import { keepsEveryWrite, machineWithUnsavedData } from '../state/unsaved-data.ts';
+import { keepsEveryWrite, machineWithUnsavedData, waitsAfterShutdown } from '../state/unsaved-data.ts';
 
 // Evaluates the slots of one task for the master: gathers the inputs of `needOf` (slots.ts) and acts on its result.
 // Commands that are ready go to `out`, and slots that need a machine to `toPlace`. A slot with a decision in flight
@@ -187,9 +188,8 @@ function isDrainedFrom(ctx: MasterContext, { task, slot }: TaskSlot, node: NodeI
   if (spec.backup === undefined && keepsEveryWrite(ctx.state, task, slot.slot)) return false;
   const peer = ctx.state.peers.get(node);
   if (peer?.availability === 'drain') return true;
-  return (
-    peer?.maintenance === 'shutdown' && !isExclusive(spec) && spec.backup === undefined && spec.onNodeLoss !== 'wait'
-  );
+  if (peer?.maintenance !== 'shutdown' || waitsAfterShutdown(ctx.state, task)) return false;
+  return !isExclusive(spec) && spec.backup === undefined && spec.onNodeLoss !== 'wait';
 }
 
 /** The live machine on which the previous replica of a slot with data is still stopping. Times out once closed. */
@@ -343,6 +343,13 @@ export function close(pass: Pass, item: PendingPlacement): void {
   master.markInFlight(item.task, item.text, undefined, undefined, now);
 }
 
+/** Such a slot is closed for a hand-over, so that it still waits while its machine is back and not yet ready. */
+const isUnsavedAtShutdown = ({ state }: MasterContext, of: TaskSlot): boolean =>
+  waitsAfterShutdown(state, of.task) &&
+  machineWithUnsavedData(state, of) !== undefined &&
+  of.slot.state.kind === 'assigned' &&
+  isShuttingDown(state, of.slot.state.node);
+
 export const closeCommand = ({ master, ctx }: Pass, { task, slot, need }: PendingPlacement): Command => ({
   type: 'slot.close',
   by: master.self,
@@ -352,7 +359,8 @@ export const closeCommand = ({ master, ctx }: Pass, { task, slot, need }: Pendin
   ...causeField(ctx.state, need.cause),
   evidence: evidenceAbout(ctx, need.about),
   ...(need.kind === 'fence' && need.evacuate && clusterSupports(ctx.state, 8) ? { evacuate: true } : {}),
-  ...(need.fromFault && task.spec.backup !== undefined && { handOver: true }),
+  ...((need.fromFault || isUnsavedAtShutdown(ctx, { task, slot })) &&
+    task.spec.backup !== undefined && { handOver: true }),
 });
 
 export const evidenceAbout = (ctx: MasterContext, node: NodeId | null): readonly string[] =>

@@ -30,17 +30,23 @@ const RELEASE_MS = 1500;
 const SUCCESSORS_MS = 15_000;
 const RETRY_MS = 500;
 
+interface DepartureProgress {
+  /** The replicas still run, and the agent is to move those with data. It then calls `moved`. */
+  isMovingTasks(): boolean;
+  /** The replicas are being stopped for a shutdown, and none will start again. */
+  isStoppingTasks(): boolean;
+  /** The peer may leave and its process end. */
+  isReadyToLeave(): boolean;
+}
+
 export interface Departure {
   /** A shutdown replaces a restart that is under way; anything else is ignored. */
   begin(kind: Maintenance): void;
-  /** The replicas still run, and the agent is to move those with data. It then calls `moved`. */
-  isMoving(): boolean;
   moved(): void;
   /** Call after every event. */
   evaluate(): void;
   nextWake(): MonoMs | undefined;
-  /** The peer may leave and its process end. */
-  isReady(): boolean;
+  readonly progress: DepartureProgress;
 }
 
 interface Parts {
@@ -162,12 +168,15 @@ export function createDeparture(ctx: PeerContext, parts: Parts): Departure {
       since = ctx.now();
       slots = ownSlots(ctx);
     },
-    isMoving: () => phase === 'moving',
     moved: () => {
       at.stop = ctx.now();
     },
     evaluate,
     nextWake: () => wakeAt,
-    isReady: () => phase === 'ready',
+    progress: {
+      isMovingTasks: () => phase === 'moving',
+      isStoppingTasks: () => kind === 'shutdown' && (phase === 'stopping' || phase === 'ready'),
+      isReadyToLeave: () => phase === 'ready',
+    },
   };
 }

@@ -140,7 +140,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   const tieBreaker: TieBreaker = createTieBreaker(ctx, options, {
     facts: () => facts.all,
     member: membership.view,
-    isRetiring: () => departure.isReady() || epochs.abstains(),
+    isRetiring: () => departure.progress.isReadyToLeave() || epochs.abstains(),
     factChanged: () => {
       facts.restate();
       leaderRole.mark({ all: true });
@@ -446,8 +446,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     pending: () => submissions.pending,
     leader: (): NodeId | null => leader,
     rollbacks: rollback.count,
-    isMovingTasks: departure.isMoving,
-    isReadyToLeave: departure.isReady,
+    ...departure.progress,
     waiting: () => leaderRole.waiting(),
     replicas: () => localReplicas.facts(),
     /** The epoch field for entries and snapshots that are served to other peers. */

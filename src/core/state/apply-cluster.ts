@@ -5,6 +5,7 @@ import { addEvent, type DecisionDraft, decided, deletePeer, putPeer, putTask, wi
 import { CLUSTER_KEY, invitationKey, settingKey, VERSION_KEY } from './keys.ts';
 import { rememberName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
+import { forgetSavedAtShutdown } from './shutdown.ts';
 import type { Change, ClusterState, CommandOf } from './types.ts';
 import { clusterSupports, clusterVersion, VERSION_SETTING } from '#model/cluster-version.ts';
 
@@ -80,6 +81,7 @@ export function peerUpdate(change: Change, { nodeId, patch }: CommandOf<'peer.up
     availability: patch.availability ?? known.availability,
   };
   putPeer(change, record);
+  if (announced === 'shutdown' && maintenance !== announced) forgetSavedAtShutdown(change, nodeId);
   if (record.availability !== known.availability) {
     const status = record.availability === 'drain' ? 'drained: it gets no new replicas' : 'active';
     addEvent(change, `peer.${record.availability}`, record.name, `${record.name} is now ${status}`);

@@ -262,6 +262,63 @@ describe('a shutdown', () => {
     expect([ends.length, world.machines.some((m) => m.powered)]).toEqual([1, false]);
   });
 
+  describe.each(['stop', 'keep'] as const)('of a task that may fail over (onPartition: %s)', (onPartition) => {
+    const VOLUME = { volumes: [{ name: 'data', path: '/data', readOnly: false }], noReplication: true as const };
+    const reasonIn = (world: ReturnType<typeof makeWorld>) => world.leader()?.peer?.waiting().get(DB)?.reason;
+
+    function shutDown(spec: Partial<TaskSpec>, backup = '1h') {
+      const cluster = started(3, { onPartition, ...spec }, backup);
+      const { holder } = cluster;
+      holder.engine.stopMs = 100;
+      stopCleanly(holder, 'shutdown', 200_000, 2000);
+      return cluster;
+    }
+
+    test.each([
+      ['without volumes', {}, '1h', false],
+      ['with replication: none', VOLUME, '1h', false],
+      ['with replication: none, during its move', VOLUME, '1h', true],
+      ['with replication: none and no backups', VOLUME, 'off', false],
+    ])('makes it wait for writes that no backup has: %s', (_name, spec, backup, isMoved) => {
+      const { world, holder, starts, wait } = shutDown(spec, backup);
+      world.backups.failingOn.add(holder);
+      wait(1000);
+      if (isMoved) world.propose(holder, { type: 'slot.move', taskId: DB, slot: 0, to: null });
+      wait(180_000);
+      expect([holder.powered, starts.length]).toEqual([false, 0]);
+      expect(reasonIn(world)).toMatch(/^waits for /);
+      wait(60_000);
+      expect(starts.map((m) => m.id)).toEqual([holder.id]);
+    });
+
+    test('also if it is restarted meanwhile', () => {
+      const { world, holder, starts, wait } = shutDown({});
+      world.backups.failingOn.add(holder);
+      wait(30_000);
+      world.propose(world.leader() as Machine, { type: 'task.desire', taskId: DB, desired: 'running', restart: true });
+      wait(60_000);
+      expect(starts).toHaveLength(0);
+    });
+
+    test('lets it start elsewhere after a last backup', () => {
+      const { holder, starts, wait } = shutDown({});
+      wait(15_000);
+      expect(starts.map((m) => m === holder)).toEqual([false]);
+    });
+
+    test('does not count a last backup from before the machine returned', () => {
+      const { world, holder, starts, wait } = started(3, { onPartition }, '1h');
+      for (const m of world.machines) stopCleanly(m, 'shutdown', 5000);
+      wait(STOP_MS + 30_000);
+      const runsOn = starts.at(-1) ?? holder;
+      const before = starts.length;
+      world.backups.failingOn.add(runsOn);
+      stopCleanly(runsOn, 'shutdown', 600_000);
+      wait(120_000);
+      expect(starts).toHaveLength(before);
+    });
+  });
+
   test('leaves a task that waits for its machine unassigned elsewhere', () => {
     const { holder, starts, wait } = started(3, { onNodeLoss: 'wait' });
     stopCleanly(holder, 'shutdown', 20_000);

@@ -3,7 +3,7 @@ import { recordSaved } from '#core/backup/record-saved.ts';
 import { whatIf } from '#core/master/what-if.ts';
 import { createCatalog } from '#core/state/catalog.ts';
 import { backupCore } from '#features/data/backup/core.ts';
-import { taskId, wallMs } from '#model/ids.ts';
+import { monoMs, taskId, wallMs } from '#model/ids.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { choose, commit, desire, POLICY, taken } from '../state/fixtures.ts';
 import { harness, nodeFacts } from './harness.ts';
@@ -111,6 +111,19 @@ describe('volumes that are not replicated', () => {
     h.status(C, 'dead');
     run(desire('t', 'running'));
     expect(later()).toBe(isSaved ? B : 'nowhere');
+  });
+
+  test('wait after a shutdown without a last backup, also while their machine is back and not ready', () => {
+    const { h, run, generation } = onC({ ...DB, noReplication: true });
+    const key = { taskId: taskId('t'), slot: 0, generation };
+    run({ type: 'peer.update', nodeId: C, patch: { maintenance: 'shutdown' } });
+    h.fact(C, { runtimes: [], copies: [] });
+    h.granter.onRenew(C, { type: 'lease-renew', seq: h.now, leases: [], released: [key] }, monoMs(h.now));
+    expect([...h.settle(), ...h.at(h.now + 10_000)]).toEqual([`close t.0 g${generation.g}`]);
+    run({ type: 'peer.update', nodeId: C, patch: { maintenance: null } });
+    expect([...h.settle(), ...h.at(h.now + 10_000)]).toEqual([]);
+    h.fact(C, { runtimes: ['process'] });
+    expect(h.settle()).toEqual([`assign t.0 g${generation.g + 1} C`]);
   });
 
   test('wait while they are being converted', () => {

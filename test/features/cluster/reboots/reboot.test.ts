@@ -197,7 +197,7 @@ describe('a shutdown', { timeout: 60_000 }, () => {
   ])('makes a task that %s wait for its machine, which may start last', async (_name, spec) => {
     const site = new Site(3);
     const { holder, startsAtHome } = await withTask(site, spec);
-    holder.savesData = false;
+    site.world.backups.failingOn.add(holder.machine);
     await shutDown(site);
     for (const { machine } of [...others(site, holder), holder]) {
       expect([machine.up, startsAtHome]).toEqual([false, []]);
@@ -212,7 +212,7 @@ describe('a shutdown', { timeout: 60_000 }, () => {
     async (isSaved) => {
       const site = new Site(3);
       const { holder, startsAtHome } = await withTask(site, makeSpec('db', true, 1, '10s'));
-      holder.savesData = isSaved;
+      if (!isSaved) site.world.backups.failingOn.add(holder.machine);
       await shutDown(site);
       for (const { machine } of others(site, holder)) machine.powerOn();
       await site.wait(isSaved ? 20_000 : DEFAULT_POWER_CUT_WAIT_MS + 20_000);

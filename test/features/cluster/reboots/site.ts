@@ -21,7 +21,6 @@ export class Host implements System {
   isRebootRequired = false;
   /** `ignores`: it accepts an order and stays up. */
   behaviour: 'obeys' | 'refuses' | 'ignores' | 'stays-off' = 'obeys';
-  savesData = true;
   #current: { peer: Peer; agent: Agent; isBusy: boolean } | undefined;
 
   constructor(site: Site, machine: Machine) {
@@ -82,7 +81,7 @@ export class Host implements System {
       departure: { stopTasks, withdraw: () => machine.peer === peer && machine.killAgent(500) },
     };
     return new Agent(ctx as never, this, {
-      isSaved: async () => this.savesData,
+      isSaved: async () => !world.backups.failingOn.has(machine),
       copyImage: async () => {},
     });
   }

@@ -3,6 +3,7 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { OK, refused } from '#core/state/results.ts';
+import { abandonShutdown } from '#core/state/shutdown.ts';
 import type { Change, ClusterState, Operation } from '#core/state/types.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed, NodeIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
@@ -97,7 +98,10 @@ export const endReboot = defineCommand({
       return refused('stale', 'no reboot is under way');
     if (state !== 'cancelled') setState(change, state, reason);
     else {
-      for (const node of machinesIn(change.state, 'failed')) absences.delete(change, node);
+      for (const node of machinesIn(change.state, 'failed')) {
+        if (absences.get(change.state, node) !== undefined) abandonShutdown(change, node);
+        absences.delete(change, node);
+      }
       cancel(change, reason);
     }
     return OK;
@@ -200,6 +204,7 @@ export const endAbsence = defineCommand({
   apply: (change, { node }) => {
     const { backAs, bootId, reason } = absences.get(change.state, node) ?? {};
     absences.delete(change, node);
+    if (reason !== undefined && backAs === undefined) abandonShutdown(change, node);
     if (backAs === undefined || backAs === bootId) return OK;
     if (reason === 'reboot' && rebootMachines.get(change.state, node)?.bootId === bootId)
       setMachineState(change, node, 'rebooted');

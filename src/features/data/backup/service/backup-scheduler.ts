@@ -26,6 +26,7 @@ import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import { dataOf, flushVolume, isInVolume } from './volume-context.ts';
 import { type Entry, type LastCapture, type Occasion, runBackup, stampOf, type Together } from './run-backup.ts';
+import { reportSavedAtShutdown } from './save-stopped.ts';
 import { untilStalled } from './set-locks.ts';
 import type { Writer } from './snapshots.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
@@ -401,7 +402,10 @@ export function createBackupScheduler(
       const isMoved = slot?.state.kind === 'closed' && slot.state.move !== undefined;
       return isMoved && until !== undefined && clock.mono() < until;
     },
-    afterStop,
+    afterStop: async (replicaId, inOrder) => {
+      await afterStop(replicaId, inOrder);
+      await reportSavedAtShutdown(ctx, replicaId);
+    },
     afterCompletion,
     replicasChanged,
     backUpNow,

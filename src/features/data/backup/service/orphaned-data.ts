@@ -13,7 +13,7 @@ import { backUp, backUpSetAside } from './back-up.ts';
 import { type BackupContext, commandMeta, newestOf } from './context.ts';
 import { keepsStandby } from './standby-policy.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
-import { keepsEveryWrite } from '#core/state/unsaved-data.ts';
+import { keepsEveryWrite, waitsAfterShutdown } from '#core/state/unsaved-data.ts';
 
 // Handles local data whose slot has no replica on this machine: writes that a killed or lost replica made after its
 // last backup, and data that was set aside for a restore. It is backed up, as the newest backup or a branch, and is
@@ -96,8 +96,10 @@ function awaitsRestoreInPlace({ peer }: BackupContext, { set, settled, updatingT
 async function reportSaved(ctx: BackupContext, { set, taskId, generation }: LocalStamp): Promise<void> {
   const { task, slot } = ownerOf(ctx.peer.state(), set) ?? {};
   if (task?.id !== taskId || slot === undefined || slot.saved) return;
-  if (task.spec.onNodeLoss !== 'wait' && !keepsEveryWrite(ctx.peer.state(), task, slot.slot)) return;
-  if (clusterSupports(ctx.peer.state(), SAVED_VERSION) && sameGeneration(slot.generation, generation))
+  const state = ctx.peer.state();
+  const mayWait = keepsEveryWrite(state, task, slot.slot) || waitsAfterShutdown(state, task);
+  if (task.spec.onNodeLoss !== 'wait' && !mayWait) return;
+  if (clusterSupports(state, SAVED_VERSION) && sameGeneration(slot.generation, generation))
     await ctx.propose(recordSaved.create(commandMeta(ctx), { taskId, slot: slot.slot, generation }));
 }
 

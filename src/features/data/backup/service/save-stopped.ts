@@ -1,4 +1,6 @@
-import { isDataToHandOver } from '#core/backup/hand-over.ts';
+import { isDataToHandOver, unsavedAfterShutdown } from '#core/backup/hand-over.ts';
+import { recordSaved } from '#core/backup/record-saved.ts';
+import type { ReplicaId } from '#core/reconcile/types.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
 import { membersOf } from '#core/state/groups.ts';
@@ -9,7 +11,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isActive } from '#model/records.ts';
 import { backUp } from './back-up.ts';
-import { type BackupContext, epochIdFor, newestOf } from './context.ts';
+import { type BackupContext, commandMeta, epochIdFor, newestOf } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
 import { isInUse, isSavedHere, needsBackup } from './orphaned-data.ts';
 import { trustedStamp } from './trusted-stamp.ts';
@@ -42,6 +44,14 @@ export async function hasLastBackup(ctx: BackupContext, set: DataSetId): Promise
   const stamp = await dataOf(ctx, set).local.stamp(set);
   // Without a complete stamp no replica has started here.
   return stamp === undefined || stamp.partial === true || isSavedHere(ctx, stamp);
+}
+
+/** Lets the slot of a replica that a shutdown has stopped start elsewhere, if a backup has all its writes. Never throws. */
+export async function reportSavedAtShutdown(ctx: BackupContext, replicaId: ReplicaId): Promise<void> {
+  const unsaved = unsavedAfterShutdown(ctx.peer, replicaId);
+  if (unsaved === undefined || !(await hasLastBackup(ctx, unsaved.set).catch(() => false))) return;
+  const { slot, generation } = unsaved.slot;
+  await ctx.propose(recordSaved.create(commandMeta(ctx), { taskId: unsaved.task.id, slot, generation }));
 }
 
 /** Each costs a read of its stamp. */
