@@ -123,8 +123,9 @@ function Options({ draft, edit, once, setOnce }: Editing & { once: Once; setOnce
         onChange={(value) => edit({ replication: value as Required<Draft>['replication'] })}
       />
       <small>
-        With sync, writes also go to a second machine, so a failover loses none that were flushed. With none, there are
-        only backups. The default follows the files, or else keeps what a service has.
+        With sync, writes also go to a second machine, so a failover loses none that were flushed. With none, a failover
+        goes on from the last backup. The default is sync, unless the files, an earlier deployment or the cluster chose
+        none.
       </small>
       <details>
         <summary>More options</summary>

@@ -75,7 +75,12 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'volumes', 'postgres'))(
 
     it('are replicated after the upgrade, with every acknowledged commit', async () => {
       for (const [name, { port, volumes }] of Object.entries(DATABASES))
-        await fleet.submit({ name, image: POSTGRES_IMAGE, ports: [{ host: port, container: 5432, mode: 'ingress' }], volumes });
+        await fleet.submit({
+          name,
+          image: POSTGRES_IMAGE,
+          ports: [{ host: port, container: 5432, mode: 'ingress' }],
+          volumes,
+        });
       await Promise.all(clients.map((client) => client.start()));
       const first = await hostOf('named');
       for (const host of HOSTS) {
