@@ -29,6 +29,20 @@ const lazyBuiltins = {
   },
 };
 
+/** string-width takes 50 ms to load, and most commands print only ASCII. */
+const lazyStringWidth = {
+  name: 'lazy-string-width',
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /^string-width$/ }, ({ path, kind }) =>
+      kind === 'import-statement' ? { path, namespace: 'lazy' } : undefined,
+    );
+    onLoad({ filter: /./, namespace: 'lazy' }, () => ({
+      contents: "export default (text) => require('string-width').default(text);",
+      resolveDir: import.meta.dirname,
+    }));
+  },
+};
+
 const entries = {
   'task-org-peer': 'src/cli/task-org-peer.ts',
   'task-org': 'src/cli/task-org.ts',
@@ -77,16 +91,15 @@ const programs = build({
   splitting: true,
   platform: 'node',
   format: 'esm',
-  target: 'node22',
+  target: 'node26',
   // V8 keeps the text of every loaded file, with two bytes a character if a comment is not Latin-1. Names stay, for stack traces.
   minifyWhitespace: true,
   lineLimit: 200,
   legalComments: 'linked',
   sourcemap: 'linked',
   sourcesContent: false,
-  inject: ['src/entry/keep-timeouts.ts'],
   alias: { ssh2: './config/tooling/ssh2-later.cjs' },
-  plugins: [lazyBuildKit, lazyBuiltins],
+  plugins: [lazyBuildKit, lazyBuiltins, lazyStringWidth],
   external: ['classic-level', '@fastify/swagger-ui', 'dockerode/lib/*', 'systeminformation', 'playwright-core'],
   banner: { js: "import { createRequire as __cr } from 'node:module'; const require = __cr(import.meta.url);" },
   logLevel: 'warning',

@@ -19,7 +19,7 @@ import { put, readJson, sourceDate } from './release-inputs.ts';
 
 /** The project has no address, and the domain `invalid` is reserved for saying so. */
 const MAINTAINER = process.env.RELEASE_MAINTAINER || 'task-org <task-org@maintainer.invalid>';
-/** What Node and the native modules link against. */
+/** What Node and the native modules link against, except for libatomic, which is among `PACKAGES`. */
 const LIBRARIES = ['libc6 (>= 2.28)', 'libgcc-s1 | libgcc1', 'libstdc++6 (>= 7)'];
 /** An installed alternative satisfies these. Debian 13 has the client in docker-cli, and earlier releases in docker.io. */
 const RECOMMENDS = [

@@ -36,11 +36,11 @@ export function secondsOf(files: readonly TimedFile[]): number {
   return total;
 }
 
-/** Gives each file, the longest first, to the part that then ends soonest. The first part has other work of `extraSeconds`. */
-export function divide(files: readonly TimedFile[], count: number, extraSeconds = 0): TimedFile[][] {
+/** Gives each file, the longest first, to the part that then ends soonest. */
+export function divide(files: readonly TimedFile[], count: number): TimedFile[][] {
   const parts = Array.from({ length: count }, (): TimedFile[] => []);
   for (const file of files.toSorted((a, b) => b.seconds - a.seconds || (a.file < b.file ? -1 : 1))) {
-    const ends = parts.map((part, index) => secondsOf([...part, file]) + (index === 0 ? extraSeconds : 0));
+    const ends = parts.map((part) => secondsOf([...part, file]));
     parts[ends.indexOf(Math.min(...ends))]?.push(file);
   }
   return parts;

@@ -15,8 +15,6 @@ import { readMeasured } from './soak-reporter.ts';
 
 const USAGE = 'Usage: npm run soak -- [--changed [BASE]] [--part K/N] [--list] | --save-durations | NAME...';
 const DURATIONS_FILE = 'config/tooling/soak-durations.json';
-/** The first part also runs the tests with the oldest Node. */
-const OLDEST_NODE_SECONDS = 180;
 
 const read = (file: string): string | undefined => (existsSync(file) ? readFileSync(file, 'utf8') : undefined);
 const say = (text: string): void => void process.stderr.write(`${text}\n`);
@@ -64,11 +62,10 @@ async function main(): Promise<void> {
 
   const reasons = values.changed ? reasonsSince(positionals[0] ?? upstreamOf('.'), tests) : undefined;
   const concerned = all.filter(({ file }) => reasons?.has(file) ?? true);
-  const extraSeconds = values.changed ? 0 : OLDEST_NODE_SECONDS;
-  const chosen = part ? (divide(concerned, part.count, extraSeconds)[part.index] ?? []) : concerned;
+  const chosen = part ? (divide(concerned, part.count)[part.index] ?? []) : concerned;
   const files = chosen.map(({ file }) => file).sort();
   if (reasons || values.list) for (const file of files) say(`  ${file} ${reasons?.get(file) ?? ''}`.trimEnd());
-  const minutes = Math.ceil((secondsOf(chosen) + (part?.index ? 0 : extraSeconds)) / 60);
+  const minutes = Math.ceil(secondsOf(chosen) / 60);
   say(`Chose ${files.length} of ${all.length} test files, for about ${minutes} min on two cores.`);
   if (!values.list) process.stdout.write(files.map((file) => `${file}\n`).join(''));
 }

@@ -17,7 +17,7 @@ simulate() {
   simulations[$1]=$!
 }
 
-# `parts` is 0 in a run without the simulations and the oldest Node.
+# `parts` is 0 in a run without the simulations.
 part=1 parts=$(($# == 0))
 if [[ " $* " =~ \ --(changed|part|list|save-durations)[\ =] ]]; then
   files=$(node config/tooling/soak-select.ts "$@")
@@ -44,13 +44,6 @@ fi
 TASKORG_TEST_SOAK=1 vitest run --config config/tooling/vitest.config.ts --reporter default \
   --reporter ./config/tooling/progress-reporter.ts --reporter ./config/tooling/times-reporter.ts \
   --reporter ./config/tooling/soak-reporter.ts "$@" || failed+=(tests)
-
-if [ "$parts" -gt 0 ] && [ "$part" -eq 1 ]; then
-  # The two excluded tests need a newer Node, for setDefaultCACertificates and to run TypeScript without NODE_OPTIONS.
-  config/tooling/oldest-node.sh vitest run --config config/tooling/vitest.config.ts --project 'quick*' --project 'e2e units*' \
-    -t '^(?!.*(a trusted certificate instead|process.*a replica reaches nobody))' \
-    test/{oldest-node,storage,adapters,driver,contract,e2e} || failed+=(oldest-node)
-fi
 
 for name in "${!simulations[@]}"; do
   printf '\n== %s simulation\n' "$name"

@@ -59,8 +59,9 @@ const GROUP = { units: 0, processes: 1, timed: 2, alone: 3, heavy: 4, light: 5, 
 const LIGHT_GROUP = isSoak ? GROUP.heavy : GROUP.light;
 
 /** The files of one group run side by side, in the order of their projects' names, and the groups one after another.
- * `extends` would load this file again for each. */
+ * Extending would load this file again for each. */
 const project = (name: string, groupOrder: number, options: Options): TestProjectInlineConfiguration => ({
+  extends: false,
   root: ROOT,
   plugins: [reportSkips],
   test: {

@@ -1,8 +1,7 @@
 import { flushCompileCache, syncBuiltinESMExports } from 'node:module';
 import threads, { type WorkerOptions } from 'node:worker_threads';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, expect, vi } from 'vitest';
-import '#entry/keep-timeouts.ts';
 
 // Every peer that a test starts inherits this, so that no engine contacts a public registry. Tests of pulling turn it on for
 // lab hosts, which have no route out, and run a registry of their own.

@@ -2,7 +2,7 @@
 // The peer's program: boot in this process, the agent as its child. Kept free of imports that boot does not need, since this
 // process lives as long as the machine and is to stay small.
 
-const REQUIRED_NODE = 22;
+const REQUIRED_NODE = 26;
 const major = Number(process.versions.node.split('.')[0]);
 if (major < REQUIRED_NODE) {
   process.stderr.write(

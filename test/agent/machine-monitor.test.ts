@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { chooseChecks, startMachineMonitor } from '#agent/machine-monitor.ts';
 import { stepCheck, UNCHECKED } from '#core/machine-checks/check-state.ts';

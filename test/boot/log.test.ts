@@ -37,7 +37,7 @@ test('writes every line before the process exits', () => {
   const program = `const log = (await import('${module}')).createBootLog(1);
     for (const message of ['a', 'b', 'c']) log.info({}, message);
     process.exit(0);`;
-  const flags = ['--experimental-strip-types', '--no-warnings', '--input-type=module', '-e', program];
+  const flags = ['--input-type=module', '-e', program];
   const lines = String(execFileSync(process.execPath, flags)).trim().split('\n');
   expect(lines.map((line) => JSON.parse(line).msg).sort()).toEqual(['a', 'b', 'c']);
 });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { formatBytes, formatDuration, parseBytes, parseDurationMs } from '#model/human-units.ts';
 import { shellWords } from '#model/shell-words.ts';

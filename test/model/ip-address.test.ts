@@ -1,5 +1,5 @@
 import { BlockList } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { reverseName } from '#features/network/dns/model.ts';
 import { cidrMatcher, parseIp } from '#model/ip-address.ts';

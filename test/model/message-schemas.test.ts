@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type ChunkId, dataSetOf } from '#model/backups.ts';
 import { decodeCbor, encodeCbor } from '#model/cbor.ts';

@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Header, pack } from 'tar-stream';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
 import { bytesOfName, printableOf } from '#model/file-names.ts';

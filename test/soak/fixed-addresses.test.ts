@@ -149,7 +149,7 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('fixed addresses', { timeout:
     }
     const cutAt = Date.now();
     await lab.kill(lost);
-    await expect.poll(ask, WAIT).toBe(NAS);
+    await expect.poll(() => ask(), WAIT).toBe(NAS);
     report(`dnsmasq answered again ${Date.now() - cutAt} ms after the power cut`);
     await expectAnswers();
     await expectWaysOut();

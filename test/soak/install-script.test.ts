@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEEDRESTART_FILE } from '#features/cluster/local-install/unit.ts';
-import { PACKAGES } from '#features/cluster/ssh-install/packages.ts';
+import { LIBATOMIC, PACKAGES } from '#features/cluster/ssh-install/packages.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { makeRelease } from '#test/fixtures/release-artifacts.ts';
 import { scratchMachine } from '#test/fixtures/scratch-machine.ts';
@@ -18,7 +18,9 @@ const SERVE = 'busybox httpd -p 127.0.0.1:8000 -h';
 const PEER_PID = "cut -d ' ' -f 1 /var/lib/task-org/run/boot.lock";
 const INSTALLED =
   "find /opt /etc /usr/local /usr/lib /var/lib /tmp -maxdepth 2 -name '*task-org*' -o -path '/tmp/tmp.*'";
-const TOOLS = Object.keys(PACKAGES).map((name) => `program:${name}` as const);
+const TOOLS = Object.keys(PACKAGES)
+  .filter((name) => name !== LIBATOMIC)
+  .map((name) => `program:${name}` as const);
 
 let dir: string;
 

@@ -5,7 +5,7 @@ import * as fs from 'node:fs';
 import { open, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { readMounts } from '#adapters/host/mounts.ts';
 import { readText } from '#adapters/host/sysfs.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { completedAt, snapshotAt } from '#model/backups.ts';
 import { formatTime, localOffset, SEARCH_DATES } from '#model/dates.ts';

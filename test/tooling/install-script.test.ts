@@ -68,6 +68,16 @@ it.each(['apt-get', 'dnf', 'zypper', 'pacman'] as const)('asks %s for the same t
   expect(piped(script, []).stdout).toBe(`${names.join(' ')}\n`);
 });
 
+it('names the package to install when Node lacks libatomic', () => {
+  const functions = ['fail', 'check_program'].map(
+    (name) => new RegExp(`^${name}\\(\\) \\{.*?^\\}`, 'ms').exec(SCRIPT)?.[0],
+  );
+  const program = 'node() { echo "node: error while loading shared libraries: libatomic.so.1" >&2; return 127; }';
+  const { status, stderr } = piped([...functions, program, 'check_program node'].join('\n'), []);
+  expect(status).toBe(1);
+  expect(stderr).toContain('install the package libatomic1');
+});
+
 it.each([undefined, 'UNLICENSED', '(MIT AND GPL-3.0-only)', '(GPL-2.0 OR GPL-3.0)'])(
   'a release bundles no package licensed %s',
   (license) => {

@@ -18,8 +18,8 @@ describe('parts', () => {
     expect(divide(files.toReversed(), 4)).toEqual(divide(files, 4));
   });
 
-  it("end at about the same time, with the first one's other work", () => {
-    const ends = divide(files, 4, 300).map((part, index) => secondsOf(part) + (index === 0 ? 300 : 0));
+  it('end at about the same time', () => {
+    const ends = divide(files, 4).map((part) => secondsOf(part));
     expect(Math.max(...ends) - Math.min(...ends)).toBeLessThan(20);
   });
 

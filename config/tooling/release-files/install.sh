@@ -25,11 +25,12 @@ fail() {
   [ $# -lt 2 ] || printf '  hint: %s\n' "$2" >&2
   exit 1
 }
-has() { command -v "$1" >/dev/null 2>&1; }
+# Takes the name of a program or of a shared library.
+has() { case $1 in *.so.*) ldconfig -p | grep -F "$1" ;; *) command -v "$1" ;; esac >/dev/null 2>&1; }
 is_url() { case $1 in http://* | https://*) ;; *) return 1 ;; esac; }
 
 check_machine() {
-  from_npm='with Node 22.15 or newer, install the npm package instead'
+  from_npm='with Node 26 or newer, install the npm package instead'
   [ "$(uname -s)" = Linux ] || fail "this release is for Linux, not $(uname -s)" "$from_npm"
   case $(uname -m) in
     x86_64) arch=x64 deb_arch=amd64 ;;
@@ -116,11 +117,13 @@ install_packages() {
 install_tools() {
   set --
   for tool in ip:iproute2 nft:nftables conntrack:conntrack nsenter:util-linux modprobe:kmod wg:wireguard-tools \
-    arping:iputils-arping mkfs.ext4:e2fsprogs bwrap:bubblewrap; do
+    arping:iputils-arping mkfs.ext4:e2fsprogs bwrap:bubblewrap libatomic.so.1:libatomic1; do
     has "${tool%:*}" || case $manager:${tool#*:} in
       dnf:iproute2) set -- "$@" iproute ;;
       dnf:conntrack | zypper:conntrack | pacman:conntrack) set -- "$@" conntrack-tools ;;
       dnf:iputils-arping | zypper:iputils-arping | pacman:iputils-arping) set -- "$@" iputils ;;
+      dnf:libatomic1) set -- "$@" libatomic ;;
+      pacman:libatomic1) set -- "$@" gcc-libs ;;
       *) set -- "$@" "${tool#*:}" ;;
     esac
   done
@@ -149,20 +152,28 @@ install_deb() {
   install_packages --reinstall "$tmp/$file" || fail 'apt-get could not install the package' 'see its message above'
 }
 
+check_program() {
+  problem=$("$1" --version 2>&1) || case $problem in
+    *libatomic.so.1*) fail 'this release needs the library libatomic.so.1' 'as root, install the package libatomic1 (libatomic with dnf)' ;;
+    *) fail "the program in $file does not run on this machine: $problem" ;;
+  esac
+}
+
 install_tarball() {
   dir=$base/releases/$id
+  [ -e "$dir/release.json" ] || fetch_checked "$file"
+  # Node needs one of them.
+  install_tools
   if [ ! -e "$dir/release.json" ]; then
-    fetch_checked "$file"
     mkdir -p "$base/releases"
     unpacked=$(mktemp -d "$base/releases/.$id.XXXXXX")
     tar -xzf "$tmp/$file" -C "$unpacked" --strip-components=1 --no-same-owner || fail "cannot unpack $file in $base"
-    "$unpacked/bin/task-org" --version >/dev/null || fail "the program in $file does not run on this machine"
+    check_program "$unpacked/bin/task-org"
     chmod 755 "$unpacked"
     sync -f "$unpacked"
     rm -rf "$dir"
     mv "$unpacked" "$dir"
   fi
-  install_tools
 }
 
 # Takes the peer's options.

@@ -1,8 +1,14 @@
 import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import type { Systeminformation } from 'systeminformation';
+import type { cpuTemperature, gpu } from 'systeminformation';
 import { tryProgram } from '../process/run-program.ts';
+
+/** What each function of the library resolves to. */
+interface Answers {
+  readonly cpuTemperature: Awaited<ReturnType<typeof cpuTemperature>>;
+  readonly gpu: Awaited<ReturnType<typeof gpu>>;
+}
 
 const TEMPERATURE_EVERY_MS = 60_000;
 /** A machine without sensors is asked again rarely. */
@@ -12,14 +18,14 @@ const MAX_MODEL_CHARS = 128;
 const SCRIPT = 'require(process.argv[1])[process.argv[2]]().then((data) => console.log(JSON.stringify(data)))';
 
 /**
- * What /sys does not tell, from systeminformation. It runs programs synchronously and without timeouts, so it gets a process of
+ * What /sys does not tell, from systeminformation. It starts many programs, which may hang, so it gets a process of
  * its own, and only where those programs are installed. Methods never wait: they return the last known value.
  */
 export class HardwareProbe {
   readonly #path: string;
   #temperatureC: number | null = null;
   #temperatureAt = Number.NEGATIVE_INFINITY;
-  #controllers: readonly Systeminformation.GraphicsControllerData[] | undefined;
+  #controllers: Answers['gpu'] | undefined;
 
   constructor(path = process.env.PATH ?? '') {
     this.#path = path;
@@ -30,8 +36,8 @@ export class HardwareProbe {
     const everyMs = this.#temperatureC === null ? NO_SENSOR_EVERY_MS : TEMPERATURE_EVERY_MS;
     if (performance.now() - this.#temperatureAt >= everyMs) {
       this.#temperatureAt = performance.now();
-      void this.#query<Systeminformation.CpuTemperatureData>('cpuTemperature', ['sensors', 'vcgencmd']).then((data) => {
-        this.#temperatureC = data && data.max > 0 && data.max < 150 ? data.max : null;
+      void this.#query('cpuTemperature', ['sensors', 'vcgencmd']).then((data) => {
+        this.#temperatureC = data?.max && data.max > 0 && data.max < 150 ? data.max : null;
       });
     }
     return this.#temperatureC;
@@ -41,8 +47,8 @@ export class HardwareProbe {
   gpuModel(slot: string): string | undefined {
     if (this.#controllers === undefined) {
       this.#controllers = [];
-      void this.#query<Systeminformation.GraphicsData>('graphics', ['lspci']).then((data) => {
-        this.#controllers = data?.controllers ?? [];
+      void this.#query('gpu', ['lspci']).then((data) => {
+        this.#controllers = data ?? [];
       });
     }
     const card = this.#controllers.find(({ busAddress }) => slot === busAddress || slot === `0000:${busAddress}`);
@@ -50,13 +56,13 @@ export class HardwareProbe {
   }
 
   /** Undefined if none of `programs` is installed, or on any failure: these facts are optional. */
-  async #query<T>(method: 'cpuTemperature' | 'graphics', programs: readonly string[]): Promise<T | undefined> {
+  async #query<M extends keyof Answers>(method: M, programs: readonly string[]): Promise<Answers[M] | undefined> {
     if (!this.#path.split(':').some((dir) => programs.some((name) => existsSync(join(dir, name))))) return undefined;
     try {
       const require = createRequire(import.meta.url);
       const argv = [process.execPath, '-e', SCRIPT, require.resolve('systeminformation'), method];
       const options = { env: { PATH: this.#path }, timeoutMs: TIMEOUT_MS, killSignal: 'SIGKILL' } as const;
-      return JSON.parse((await tryProgram(argv, options)).stdout) as T;
+      return JSON.parse((await tryProgram(argv, options)).stdout) as Answers[M];
     } catch {
       return undefined;
     }

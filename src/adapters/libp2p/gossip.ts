@@ -166,8 +166,8 @@ export class GossipService {
       getHandler: (protocol) => real.getHandler(protocol),
       getTopologies: (protocol) => real.getTopologies(protocol),
       getMiddleware: (protocol) => real.getMiddleware(protocol),
-      use: (protocol, middleware) => real.use(protocol, middleware),
-      unuse: (protocol) => real.unuse(protocol),
+      use: real.use.bind(real),
+      unuse: real.unuse.bind(real),
       unhandle: (protocol, options) => real.unhandle(protocol, options),
       handle: (protocol, handler, options) =>
         real.handle(

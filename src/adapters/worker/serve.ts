@@ -44,7 +44,7 @@ export function serve<D extends WorkerMethods<D>>(
   const running = new Map<number, Running>();
   const worked = releaseMemoryWhenIdle(() => running.size === 0, onCollected);
   const send = (message: FromWorker, buffers: readonly Transferable[] = []): void => {
-    port.postMessage(message, buffers);
+    port.postMessage(message, [...buffers]);
     worked();
   };
 

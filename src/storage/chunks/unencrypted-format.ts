@@ -25,23 +25,11 @@ const compress = promisify(zstdCompress);
 export const framed = async (plain: Uint8Array): Promise<Uint8Array> =>
   await compress(plain, { params: ZSTD, pledgedSrcSize: plain.length, chunkSize: FRAME_BYTES });
 
-/** Frame_Content_Size (RFC 8878, 3.1.1.1), which `framed` always writes. Throws if the header lacks it. */
-function contentBytes(frame: Uint8Array): number {
-  const header = Buffer.from(frame.buffer, frame.byteOffset, frame.length);
-  const descriptor = header.readUInt8(4);
-  const singleSegment = (descriptor >> 5) & 1;
-  const width = descriptor >> 6 === 0 ? singleSegment : 1 << (descriptor >> 6);
-  return header.readUIntLE(6 - singleSegment, width) + (width === 2 ? 256 : 0);
-}
-
 /** Returns a new buffer. Throws wrong_version if the frame is invalid or holds more than a chunk may. */
 export function unframed(frame: Uint8Array): Buffer {
   try {
     // One spare byte saves zlib a second buffer.
-    const plain = zstdDecompressSync(frame, { maxOutputLength: LIMITS.chunkBytes, chunkSize: LIMITS.chunkBytes + 1 });
-    // For a truncated frame, Node 22 returns what it has decoded so far, without an error.
-    if (plain.length !== contentBytes(frame)) throw new Error('the frame is truncated');
-    return plain;
+    return zstdDecompressSync(frame, { maxOutputLength: LIMITS.chunkBytes, chunkSize: LIMITS.chunkBytes + 1 });
   } catch (cause) {
     throw new TaskOrgError('wrong_version', 'a block of an image is in a form that this release does not know', {
       cause,

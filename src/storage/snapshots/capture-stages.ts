@@ -52,7 +52,7 @@ export async function followStages(
         pause = new Pause(freeze);
         await pause.begin(() => raise(flag, 'pauseOver'));
         // The worker gets its request first, or the thread could be busy with a member that the answer releases.
-        overlap = meeting && new Promise<void>(setImmediate).then(() => meeting.reach('paused'));
+        overlap = meeting && new Promise((resolve) => setImmediate(resolve)).then(() => meeting.reach('paused'));
       } else {
         const isShared = await pause?.end(overlap);
         if (!isShared) release ??= await lock?.take();

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type Check, DAY_MS, nextPart, ReadingBudget } from '#core/backup/reading-budget.ts';
 import type { CheckProgress } from '#model/background-checks.ts';

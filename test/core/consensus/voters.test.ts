@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { chooseVoters, type VoterCandidate, voterTarget } from '#core/consensus/voters.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createLeaseGranter, type GranterEffect, type LeaseGranter } from '#core/lease/granter.ts';
 import { createLeaseHolder, type HolderEffect, type LeaseHolder } from '#core/lease/holder.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { Command } from '#model/commands.ts';
 import { type NodeId, nodeId, taskId, wallMs } from '#model/ids.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { nodeId } from '#model/ids.ts';
 import type { TaskSpec } from '#model/task-spec.ts';

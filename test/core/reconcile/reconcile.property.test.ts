@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import { createReconcile } from '#core/reconcile/reconcile.ts';

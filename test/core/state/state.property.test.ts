@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { nextGeneration } from '#core/state/apply-slots.ts';
 import { createState, dumpState, restoreState } from '#core/state/snapshot.ts';

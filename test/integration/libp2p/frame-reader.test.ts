@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { FrameError, FrameReader } from '#adapters/libp2p/frame-reader.ts';
 import { frame } from '#adapters/libp2p/length-prefix.ts';

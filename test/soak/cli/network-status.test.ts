@@ -18,7 +18,7 @@ beforeAll(async () => {
 afterAll(() => cluster.dispose());
 
 it('network status shows every pair', async () => {
-  await expect.poll(status).toMatch(/^pairs +3 direct\n\n/m);
+  await expect.poll(() => status()).toMatch(/^pairs +3 direct\n\n/m);
   expect(await status()).toMatch(/^node2 +node3 +direct +node[23] +127\.0\.0\.1 +[\d.]+ ms$/m);
   expect(JSON.parse(await status('--format', 'json'))).toMatchObject({
     machines: { length: 3 },

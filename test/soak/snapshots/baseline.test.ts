@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { StoredBytes } from '#ports/chunk-store.ts';
 import type { CaptureRequest, Extent } from '#ports/data-trees.ts';

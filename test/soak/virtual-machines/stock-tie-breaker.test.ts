@@ -2,6 +2,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { APT_INSTALL } from '#features/cluster/ssh-install/packages.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { makeRelease } from '#test/fixtures/release-artifacts.ts';
 import { run, stockImage, writeFiles } from '#test/fixtures/stock-image.ts';
@@ -124,6 +125,7 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a tie-breaker on a share', {
       address: ADDRESS,
     });
     await machine.start();
+    await machine.sh(`${APT_INSTALL} libatomic1`, TIMEOUT_MS);
     await machine.sh(SERVE);
   }, 2 * TIMEOUT_MS);
   afterEach(async ({ task }) => {

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Chunker, type ChunkSizes } from '#storage/chunks/chunker.ts';
 
@@ -27,7 +27,7 @@ const digest = (bytes: Uint8Array): string => createHash('sha256').update(bytes)
 
 /** The chunks of bytes in memory, as the reference for `stream`. */
 function* split(chunker: Chunker, bytes: Uint8Array): Generator<Uint8Array> {
-  for (let start = 0; start < bytes.length; ) {
+  for (let start = 0; start < bytes.length;) {
     const end = chunker.cut(bytes, start, bytes.length);
     yield bytes.subarray(start, end);
     start = end;

@@ -1,6 +1,6 @@
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, expect, it } from 'vitest';
 import type { ChunkId } from '#model/backups.ts';
 import { databaseWarnings, withWholeDatabases } from '#model/databases.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { FileView } from '#model/snapshot-paths.ts';
 import { type Paging, sortedPage } from '#storage/paths/sorted-page.ts';

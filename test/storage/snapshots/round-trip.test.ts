@@ -16,7 +16,7 @@ import {
 } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { openDirectoryTrees } from '#storage/snapshots/directory-trees.ts';
 import type { ChunkId } from '#model/backups.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { ChunkId } from '#model/backups.ts';
 import { TreeNode, UNSCANNED } from '#storage/snapshots/tree-node.ts';

@@ -4,8 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-// The oldest supported Node lacks setDefaultCACertificates, so a named import would fail the whole file there.
-import tls, { createServer, getCACertificates } from 'node:tls';
+import { createServer, getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { expect, it, onTestFinished } from 'vitest';
 import { chunkIdOf } from '#model/chunk-id.ts';
 import { DirectClient } from '#storage/transfer/direct-client.ts';
@@ -32,10 +31,10 @@ it.skipIf(lacks('program:openssl'))(
     );
     onTestFinished(() => {
       server.close();
-      tls.setDefaultCACertificates(trusted);
+      setDefaultCACertificates(trusted);
       rmSync(dir, { recursive: true });
     });
-    tls.setDefaultCACertificates([cert]);
+    setDefaultCACertificates([cert]);
     await once(server.listen(0, '127.0.0.1'), 'listening');
 
     const offer = { port: (server.address() as AddressInfo).port, identity: 'one', key: new Uint8Array(32) };

@@ -1,6 +1,7 @@
 import { createECDH, createPrivateKey, hash, hkdfSync, KeyObject, webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
 import { p256 } from '@noble/curves/nist.js';
+// Keep the major version that acme-client uses: two versions share one registry of algorithms, and the first then fails.
 import * as x509 from '@peculiar/x509';
 import type { FeatureContext } from '#features/context.ts';
 

@@ -111,8 +111,10 @@ async function offerPackages(machines: readonly Machine[], report: Report, offer
 export async function up(machines: readonly Machine[], timeoutMs: number, offer?: PackageOffer): Promise<HostResult[]> {
   const report = new Report(machines, 'there is no working cluster to join, and only the first host creates one');
   const known = new Map<Machine, ServiceStatus>();
-  // Existing members start first, since none of them has a majority alone.
-  const reachable = await report.each(machines, async (machine) => {
+  // Packages come first: Node needs one of them, and the first machine's programs decide the cluster's network transport.
+  const equipped = offer ? await offerPackages(machines, report, offer) : machines;
+  // Existing members start before the others, since none of them has a majority alone.
+  const reachable = await report.each(equipped, async (machine) => {
     await machine.ship();
     const status = await machine.status();
     if (!status.initialized) return;
@@ -125,9 +127,7 @@ export async function up(machines: readonly Machine[], timeoutMs: number, offer?
     const isOutdated = status.installed && !machine.isCurrent(status);
     report.set(machine, isUp ? 'unchanged' : 'started', isOutdated ? 'runs another release: use cluster upgrade' : '');
   });
-  // Before a peer first starts: the first machine's programs decide the cluster's network transport.
-  const equipped = offer ? await offerPackages(reachable, report, offer) : reachable;
-  const ready = await report.each(equipped, async (machine) => {
+  const ready = await report.each(reachable, async (machine) => {
     const status = known.get(machine);
     if (status && whyNotReady(status, false)) known.set(machine, await untilReady(machine, timeoutMs));
   });

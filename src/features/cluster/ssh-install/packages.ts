@@ -1,8 +1,11 @@
 import { TaskOrgError } from '#model/errors.ts';
 
-// The programs that a peer uses, and the shell scripts that find and install them on a host. Docker is left to the operator.
+// The programs and libraries that a peer uses, and the shell scripts that find and install them on a host. Docker is left to the operator.
 
-/** By program: its package in Debian, and where the name differs, in Fedora, openSUSE and Arch. */
+/** Node does not start without this library, which a minimal system lacks. */
+export const LIBATOMIC = 'libatomic.so.1';
+
+/** By file: its package in Debian, and where the name differs, in Fedora, openSUSE and Arch. */
 export const PACKAGES: Readonly<Record<string, { readonly 'apt-get': string } & Partial<Record<Manager, string>>>> = {
   ip: { 'apt-get': 'iproute2', dnf: 'iproute' },
   nft: { 'apt-get': 'nftables' },
@@ -13,6 +16,7 @@ export const PACKAGES: Readonly<Record<string, { readonly 'apt-get': string } & 
   arping: { 'apt-get': 'iputils-arping', dnf: 'iputils', zypper: 'iputils', pacman: 'iputils' },
   'mkfs.ext4': { 'apt-get': 'e2fsprogs' },
   bwrap: { 'apt-get': 'bubblewrap' },
+  [LIBATOMIC]: { 'apt-get': 'libatomic1', dnf: 'libatomic', pacman: 'gcc-libs' },
 };
 
 /** One unreachable repository fails the update, and Ubuntu's needrestart would restart Docker. */
@@ -35,9 +39,11 @@ export interface MissingPackages {
   readonly install: { readonly script: string } | { readonly obstacle: string };
 }
 
-/** Prints one line for `parseMissing`. */
+/** Prints one line for `parseMissing`. Only glibc's ldconfig lists libraries, so elsewhere none is reported. */
 export const findMissingScript = (osRelease = '/etc/os-release'): string => `missing=
-for name in ${Object.keys(PACKAGES).join(' ')}; do command -v $name >/dev/null || missing="$missing $name"; done
+libraries=$(ldconfig -p 2>/dev/null) || libraries=${LIBATOMIC}
+has() { case $1 in *.so.*) case $libraries in *"$1"*) ;; *) false ;; esac ;; *) command -v "$1" >/dev/null ;; esac; }
+for name in ${Object.keys(PACKAGES).join(' ')}; do has $name || missing="$missing $name"; done
 if [ -r ${osRelease} ]; then . ${osRelease}; fi
 echo "$(uname -s)|$(id -u)|$ID $ID_LIKE|$missing"`;
 

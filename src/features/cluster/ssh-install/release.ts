@@ -13,7 +13,14 @@ import { platformOf } from '#model/platform.ts';
 import { type Artifact, type Format, openRelease } from '#features/cluster/local-install/client.ts';
 
 /** Packages that dist/ loads at run time. All others are bundled into it. */
-export const RUNTIME_PACKAGES = ['classic-level', 'koffi', 'dockerode', 'systeminformation', '@fastify/swagger-ui'];
+export const RUNTIME_PACKAGES = [
+  'classic-level',
+  'koffi',
+  'dockerode',
+  'ssh2',
+  'systeminformation',
+  '@fastify/swagger-ui',
+];
 
 type File = readonly [name: string, source: string];
 interface Manifest {
@@ -102,10 +109,7 @@ function tarOf(files: readonly File[]): Readable {
   return gzip;
 }
 
-function isRecentNode(version: string): boolean {
-  const [major = 0, minor = 0] = version.slice(1).split('.').map(Number);
-  return major > 22 || (major === 22 && minor >= 15);
-}
+const isRecentNode = (version: string): boolean => Number.parseInt(version.slice(1), 10) >= 26;
 
 /** The program that is installed in `root`. */
 export function localRelease(root: string): Release {
@@ -128,7 +132,7 @@ export function localRelease(root: string): Release {
       const lacks = { node: isRecentNode(node), packages: platform !== `${type()} ${machine()}` };
       if (lacks.packages && !lacks.node)
         throw new TaskOrgError('refused', `this machine's Node does not run on ${platform}`, {
-          hint: 'pass --release with a tarball for it, or install Node 22.15 or newer, with npm, on the host',
+          hint: 'pass --release with a tarball for it, or install Node 26 or newer, with npm, on the host',
         });
       if (releaseId !== undefined && !lacks.packages) return { bytes: tarOf([...filesBelow(root, ''), ...packages()]) };
       const files = [

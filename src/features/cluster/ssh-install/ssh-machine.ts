@@ -5,7 +5,7 @@ import type { ServiceStatus } from '#features/cluster/local-install/client.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import type { Host } from './model.ts';
 import type { Machine } from './operations.ts';
-import { APT_INSTALL, findMissingScript, parseMissing } from './packages.ts';
+import { APT_INSTALL, findMissingScript, LIBATOMIC, parseMissing } from './packages.ts';
 import type { Release, Shipment } from './release.ts';
 import { runOverSsh } from './ssh.ts';
 
@@ -24,12 +24,14 @@ echo "$(uname -sm)|$(node --version 2>/dev/null)|$format|$has"`;
 const SAVE_DEB = 'mkdir -p "$base/releases"; cat >"$deb"';
 /** Restarts a running peer. Two releases may have the same version. */
 const INSTALL_DEB = `${WITH_SBIN}; if [ -f "$deb" ]; then ${APT_INSTALL} --reinstall "$deb"; rm -f "$deb"; fi`;
+const NO_LIBATOMIC = `Node needs ${LIBATOMIC}: install the package libatomic1 (libatomic with dnf) on this host`;
 
 const unpackScript = ({ lacks }: Shipment): string => `mkdir -p "$base/releases"
 new=$(mktemp -d "$release.XXXXXX"); trap 'rm -rf "$new"' EXIT; chmod 755 "$new"; cd "$new"
 tar -xzmf - --strip-components=1
 ${lacks?.node ? 'ln -s "$(node -p process.execPath)" node' : ''}
 ${lacks?.packages ? 'npm install --omit=dev --ignore-scripts --no-audit --no-fund' : ''}
+case $(./node --version 2>&1) in *${LIBATOMIC}*) echo '${NO_LIBATOMIC}' >&2; exit 1 ;; esac
 ./node -e 'require("classic-level"); require("koffi")' || { echo 'the program cannot run on this system' >&2; exit 1; }
 rm -rf "$release"; mv "$new" "$release"`;
 

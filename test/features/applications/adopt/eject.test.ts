@@ -1,7 +1,7 @@
 import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { adoptions, withoutUnadoptedPorts } from '#core/state/adoptions.ts';
 import { beginReplacement, endReplacement, stopForReplacement } from '#core/state/replacements.ts';

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
 import { readHostScripts, withRealPaths } from '#features/applications/adopt/plan/host-scripts.ts';
 import { adviseScripts } from '#features/applications/adopt/plan/script-advice.ts';

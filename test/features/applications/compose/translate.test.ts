@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { buildArguments } from '#features/applications/compose/cli/build.ts';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';

@@ -245,7 +245,7 @@ it('the server of another release takes over the same socket file, and open stre
   while (statSync(controlPath, { throwIfNoEntry: false })?.ino === control) expect(await names()).toEqual(['/web-1']);
   second.send({ ...config, containers: [web, api] });
   expect(await next(1)).toEqual(['start api-1']);
-  await expect.poll(names).toEqual(['/web-1', '/api-1']);
+  await expect.poll(() => names()).toEqual(['/web-1', '/api-1']);
   expect((await second.applied()).instance).toBe(instance);
   expect(statSync(original).ino).toBe(statSync(socketPath).ino);
 });

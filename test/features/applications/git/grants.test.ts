@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { needsComparison, revisionOf } from '#features/applications/git/core/link-state.ts';
 import { viewLink } from '#features/applications/git/core/views.ts';

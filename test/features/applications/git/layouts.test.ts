@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeAll, describe, expect, test } from 'vitest';
 import type { ProjectView } from '#features/applications/compose/schemas.ts';
 import { environmentFrom } from '#features/applications/git/cli/environment-options.ts';

@@ -5,7 +5,7 @@ import * as fs from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import type { ProjectView } from '#features/applications/compose/schemas.ts';

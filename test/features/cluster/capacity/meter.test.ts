@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { coarse, ReplicaMeter, RoomMeter } from '#features/cluster/capacity/core/meter.ts';
 import type { MeasuredNeed } from '#model/needs.ts';
@@ -16,7 +16,7 @@ function task(replicas = 1) {
     /** Returns the number of log entries. */
     run(minutes: number, mibOf: (slot: number) => number, cpusOf = () => 0): number {
       let entries = 0;
-      for (const end = self.now + minutes * MINUTE; self.now < end; ) {
+      for (const end = self.now + minutes * MINUTE; self.now < end;) {
         self.now += 10_000;
         for (const [slot, meter] of meters.entries()) {
           meter.add({ memoryBytes: mibOf(slot) * MIB, cpus: cpusOf() }, self.now);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { RESTART_WAIT_MS } from '#core/master/fleet.ts';
 import { upgradeBlockers } from '#core/peer/version-gate.ts';

@@ -30,6 +30,12 @@ it.each([
   expect('script' in missing.install && sh(missing.install.script)).toMatch(commands);
 });
 
+it('asks for libatomic where ldconfig does not list it', () => {
+  expect(fakeHost('ID=debian', ['ldconfig']).missing.names).toContain('libatomic1');
+  expect(fakeHost('ID=fedora', ['ldconfig']).missing.names).toContain('libatomic');
+  expect(fakeHost('ID=alpine', []).missing.names).not.toContain('libatomic1');
+});
+
 it('covers the packages that doctor and the manual ask for', () => {
   const listed = /^apt-get install (.+)$/m.exec(readFileSync('docs/network.md', 'utf8'))?.[1]?.split(' ') ?? [''];
   const asked = checkTools('/nonexistent').map(({ remedy }) => remedy?.split(' ').at(-1));

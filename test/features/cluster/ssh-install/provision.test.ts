@@ -4,7 +4,7 @@ import { expect, it, vi } from 'vitest';
 import type { ServiceStatus } from '#features/cluster/local-install/client.ts';
 import { parseHosts } from '#features/cluster/ssh-install/model.ts';
 import { type HostResult, type Machine, up, upgrade } from '#features/cluster/ssh-install/operations.ts';
-import { parseMissing } from '#features/cluster/ssh-install/packages.ts';
+import { LIBATOMIC, parseMissing } from '#features/cluster/ssh-install/packages.ts';
 import { RUNTIME_PACKAGES } from '#features/cluster/ssh-install/release.ts';
 import { sshArguments } from '#features/cluster/ssh-install/ssh.ts';
 import { quoteWord } from '#model/shell-words.ts';
@@ -17,6 +17,8 @@ function fakes(hosts: Record<string, { cluster?: string; unreachable?: true; bro
       label,
       ship: async () => {
         if (host.unreachable) throw new Error('no route');
+        if (host.lacks?.includes(LIBATOMIC) && !installs.includes(`${label} packages`))
+          throw new Error('Node cannot run');
       },
       status: async () => {
         const { cluster: id } = host;
@@ -81,6 +83,11 @@ it.each([
   ]);
 });
 
+it('up installs the library that Node needs before it runs the program', async () => {
+  const { machines } = fakes({ a: { lacks: `Linux|0|debian| ${LIBATOMIC}` } });
+  expect(results(await up(machines, 0, { consent: async () => true, warn: () => {} }))).toBe('created');
+});
+
 it('up creates no second cluster when packages fail on the only member', async () => {
   const { machines } = fakes({ a: {}, b: { cluster: 'b', broken: true, lacks: 'Linux|0|debian| wg' } });
   expect(results(await up(machines, 0, { consent: async () => true, warn: () => {} }))).toBe('skipped failed');
@@ -122,6 +129,8 @@ it('ships every package that the build leaves out of the bundle', () => {
   const list = /external: \[(.*?)\]/s.exec(readFileSync('config/tooling/build.mjs', 'utf8'))?.[1] ?? '';
   const names = [...list.matchAll(/'((?:@[\w-]+\/)?[\w-]+)/g)].map(([, name]) => name);
   expect(names).toContain('classic-level');
+  // ssh2-later.cjs loads it from dist/, which does not see the copy below dockerode.
+  names.push('ssh2');
   // Only the test build uses the browser driver.
   expect([...RUNTIME_PACKAGES, 'playwright-core']).toEqual(expect.arrayContaining(names));
 });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { createCatalog } from '#core/state/catalog.ts';
 import { createState } from '#core/state/snapshot.ts';

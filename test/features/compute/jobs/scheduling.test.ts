@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { checkStatePair } from '#core/state/catalog.ts';
 import { dumpState, restoreState } from '#core/state/snapshot.ts';

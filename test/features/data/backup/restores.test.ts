@@ -1,6 +1,6 @@
 import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, expect, it, vi } from 'vitest';
 import { createRng, type Rng } from '#model/random.ts';
 import { chunkFilesOf, type DataMachine, DataMachines } from '#test/fixtures/data-machines.ts';

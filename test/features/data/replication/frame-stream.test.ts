@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { Duplex, PassThrough } from 'node:stream';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { FrameStream } from '#features/data/replication/server/frame-stream.ts';
 import { frame } from '#model/framing.ts';

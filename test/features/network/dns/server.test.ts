@@ -1,6 +1,6 @@
 import { connect } from 'node:net';
 import dnsPacket, { type Packet, type RecordType } from 'dns-packet';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { buildZone, type Directory, type ReplicaEntry, type TaskEntry } from '#features/network/dns/core.ts';
 import { exchange, parseResolvConf } from '#features/network/dns/forwarder.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { type DirectPath, DirectPaths } from '#features/network/service-network/core/direct-paths.ts';
 import { type HostAddress, joinerOverlap, tunnelPorts } from '#features/network/service-network/core/links.ts';

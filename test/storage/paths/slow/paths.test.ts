@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { fullerVersions } from '#features/data/backup-files/text.ts';
 import { extract, graft } from '#storage/paths/graft.ts';

@@ -1,6 +1,6 @@
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, expect, it } from 'vitest';
 import { close, openDirectory, setXattr } from '#storage/snapshots/system-calls.ts';
 import { anyTree, bytesOf, makeTree } from '#test/fixtures/random-trees.ts';

@@ -16,7 +16,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { openChunkFiles } from '#storage/chunks/chunk-files.ts';
 import { loadRestoreCache, recordRestored } from '#storage/snapshots/restore-cache.ts';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import * as fs from 'node:fs';
 import { createServer } from 'node:net';
 import { dirname, join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { estimateLastPassMs, measureTree, Mirror, serveSource } from '#features/applications/adopt/copy/mirror.ts';
 import { MirrorWorker } from '#features/applications/adopt/copy/mirror-worker.ts';
