@@ -70,7 +70,7 @@ export function setup(): (() => Promise<void>) | undefined {
     const isAlone = !hasOtherRun(run);
     if (!isAlone) process.stderr.write('Other tests are running, so only processes are checked for leftovers.\n');
     const added = (): string[] => (isAlone ? leftovers(run) : processes(run)).filter((one) => !before.has(one));
-    for (const end = Date.now() + GRACE_MS; added().length > 0 && Date.now() < end; ) await delay(200);
+    for (const end = Date.now() + GRACE_MS; added().length > 0 && Date.now() < end;) await delay(200);
     const left = added();
     if (left.length === 0) return;
     process.stderr.write(`\nThe tests left these behind:\n${left.map((one) => `  ${one}\n`).join('')}`);

@@ -18,7 +18,7 @@ type TaskReader = (name: string) => Promise<TaskView | undefined>;
 /** The stopped task that this one waits for, directly or through other tasks. */
 export async function stoppedDependency(readTask: TaskReader, task: TaskView): Promise<string | undefined> {
   const seen = new Set<string>();
-  for (let one: TaskView | undefined = task; one !== undefined; ) {
+  for (let one: TaskView | undefined = task; one !== undefined;) {
     const [cause] = one.slots.flatMap((slot) => (slot.cause?.kind === 'dependency' ? slot.cause : []));
     if (cause === undefined || seen.has(cause.task)) break;
     seen.add(cause.task);

@@ -14,7 +14,7 @@ export class Heap<T> {
     return this.#items[0];
   }
   push(item: T): void {
-    for (let i = this.#items.push(item) - 1; i > 0; ) {
+    for (let i = this.#items.push(item) - 1; i > 0;) {
       const parent = (i - 1) >> 1;
       if (!this.#precedes(i, parent)) return;
       this.#swap(i, parent);
@@ -25,7 +25,7 @@ export class Heap<T> {
     const last = this.#items.pop() as T;
     if (this.size === 0) return;
     this.#items[0] = last;
-    for (let i = 0; ; ) {
+    for (let i = 0; ;) {
       const left = 2 * i + 1;
       const child = this.#precedes(left + 1, left) ? left + 1 : left;
       if (!this.#precedes(child, i)) return;

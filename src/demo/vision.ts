@@ -50,7 +50,7 @@ function countObjects(pixels: Uint8Array, width: number, step: number): number {
     for (let start = row; start < row + width; start += step) {
       if (seen[start] || (pixels[start] ?? 0) < 140) continue;
       objects++;
-      for (const open = [start]; open.length > 0; ) {
+      for (const open = [start]; open.length > 0;) {
         const i = open.pop() ?? 0;
         if (seen[i] || (pixels[i] ?? 0) < 140) continue;
         seen[i] = 1;

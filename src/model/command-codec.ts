@@ -16,8 +16,7 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 export type DecodedCommand =
-  | { readonly ok: true; readonly command: Command }
-  | { readonly ok: false; readonly error: string };
+  { readonly ok: true; readonly command: Command } | { readonly ok: false; readonly error: string };
 
 /** Never throws. */
 export function decodeCommand(bytes: Uint8Array): DecodedCommand {

@@ -30,8 +30,7 @@ const LABEL_PREFIX = 'node.labels.';
 const KNOWN = [...Object.keys(SUBJECTS), `${LABEL_PREFIX}NAME`];
 
 export type ParsedConstraint =
-  | { readonly ok: true; readonly constraint: Constraint }
-  | { readonly ok: false; readonly error: string };
+  { readonly ok: true; readonly constraint: Constraint } | { readonly ok: false; readonly error: string };
 
 /** One constraint; spaces around its parts do not count. */
 export function parseConstraint(text: string): ParsedConstraint {

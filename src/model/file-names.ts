@@ -7,7 +7,7 @@ export function printable(name: string): string {
   if (!text.includes('\ufffd') && !text.includes('\\x')) return text;
   // Escapes only where needed, so that valid characters stay readable.
   let out = '';
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const lead = bytes[at] as number;
     const length = lead < 0x80 ? 1 : lead >= 0xf0 ? 4 : lead >= 0xe0 ? 3 : 2;
     const piece = bytes.subarray(at, at + length).toString('utf8');

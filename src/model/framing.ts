@@ -28,7 +28,7 @@ export async function* splitFrames(
   let body: Uint8Array | undefined;
   let filled = 0;
   for await (const chunk of source) {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       const into: Uint8Array = body ?? header;
       const part = chunk.subarray(at, at + into.length - filled);
       into.set(part, filled);

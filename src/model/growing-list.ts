@@ -25,7 +25,7 @@ export class GrowingList<T> {
     const onAbort = (): void => this.#tell();
     signal.addEventListener('abort', onAbort, { once: true });
     try {
-      for (let next = at; ; ) {
+      for (let next = at; ;) {
         signal.throwIfAborted();
         if (next < this.#items.length) {
           const some = this.#items.slice(next);

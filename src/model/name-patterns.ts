@@ -12,7 +12,7 @@ function matchesCharacter(token: string, character: string): boolean {
 export function matchesName(tokens: readonly string[], name: string): boolean {
   const characters = [...name];
   let [next, star, starAt] = [0, -1, 0];
-  for (let at = 0; at < characters.length; ) {
+  for (let at = 0; at < characters.length;) {
     const token = tokens[next];
     if (token === '*') [star, starAt] = [next++, at];
     else if (token !== undefined && matchesCharacter(token, characters[at] as string)) [next, at] = [next + 1, at + 1];

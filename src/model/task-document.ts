@@ -35,8 +35,7 @@ import { withSocketView } from './task-socket-view.ts';
 // and everything that is wrong said at once.
 
 export type TaskDocumentResult =
-  | { readonly ok: true; readonly spec: TaskSpec }
-  | { readonly ok: false; readonly issues: FieldIssue[] };
+  { readonly ok: true; readonly spec: TaskSpec } | { readonly ok: false; readonly issues: FieldIssue[] };
 
 const SIGNALS = [
   'SIGTERM',

@@ -160,7 +160,7 @@ function findVolume({ lab, all }: Scene): Promise<{ readonly host: number; reado
 async function untilOthersAreIdle({ context, lab, all }: Scene, host: number): Promise<void> {
   const others = all.filter((other) => other !== host);
   const deadline = performance.now() + TIMEOUT_MS;
-  for (let quiet = 0; quiet < QUIET_STEPS; ) {
+  for (let quiet = 0; quiet < QUIET_STEPS;) {
     if (performance.now() > deadline) throw new Error('the other hosts do not become idle');
     const before = others.map((other) => lab.cpuSeconds(other).daemons);
     await sleep(QUIET_STEP_MS);

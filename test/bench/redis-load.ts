@@ -108,7 +108,7 @@ export class RedisLoad {
       return this.all;
     }
     const part = Buffer.allocUnsafe(1 << 20);
-    for (let got = readSync(fd, part, 0, part.length, this.#offset); got > 0; ) {
+    for (let got = readSync(fd, part, 0, part.length, this.#offset); got > 0;) {
       this.#offset += got;
       const lines = (this.#rest + part.toString('latin1', 0, got)).split('\n');
       this.#rest = lines.pop() ?? '';

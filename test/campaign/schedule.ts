@@ -68,7 +68,7 @@ function killRounds(rng: Rng, hosts: readonly number[], count: number): Round[] 
   const kinds = rng.shuffle(Array.from({ length: count }, (_, i) => KILL_KINDS[i % KILL_KINDS.length] ?? 'agent'));
   const most = Math.max(1, Math.floor((hosts.length - 1) / 2));
   const rounds: Round[] = [];
-  for (let at = 0; at < kinds.length; ) {
+  for (let at = 0; at < kinds.length;) {
     const picked = kinds.slice(at, at + (rng.int(1, 4) === 1 ? 1 : most));
     // There is one leader at a time.
     const group = picked.filter((kind, i) => kind !== 'leader' || picked.indexOf(kind) === i);

@@ -163,7 +163,7 @@ export function transportContract(name: string, makeWorld: () => ContractWorld):
       const stream = await a.transport.openStream(b.transport.self, 'echo', bytes(7), never);
       const total = 5 * BULK_WINDOW_BYTES + 12_345;
       const writing = (async () => {
-        for (let sent = 0; sent < total; ) {
+        for (let sent = 0; sent < total;) {
           const size = Math.min(100_000, total - sent);
           await stream.write(new Uint8Array(size).fill(sent % 251));
           sent += size;

@@ -93,7 +93,7 @@ function haunt(seed: string, messages: number, result: HostileResult): void {
   Object.defineProperty(world, 'invariants', { value: withoutAgreement() });
   const bad = world.machines[rng.int(0, MACHINES - 1)] as Machine;
   let deaf = 0;
-  for (const end = result.told + messages; result.told < end && deaf < DEAF_ROUNDS; ) {
+  for (const end = result.told + messages; result.told < end && deaf < DEAF_ROUNDS;) {
     const before = result.told;
     for (let i = 0; i < BURST; i++) {
       const victim = rng.pick(world.machines.filter((m) => m !== bad && m.up));

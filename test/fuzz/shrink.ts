@@ -26,7 +26,7 @@ export async function shrink(
   };
   const patient = (): boolean => tries < MAX_TRIES && performance.now() < until;
   for (let size = Math.ceil(best.length / 2); size >= 1 && patient(); size = size === 1 ? 0 : Math.ceil(size / 2)) {
-    for (let at = 0; at < best.length && patient(); ) {
+    for (let at = 0; at < best.length && patient();) {
       if (!(await better(join(best.subarray(0, at), best.subarray(at + size))))) at += size;
     }
   }

@@ -20,7 +20,7 @@ export function readTextFile(path: string): string {
   try {
     fd = openSync(expandHome(path), 'r');
     const buffer = new Uint8Array(READ_BYTES);
-    for (let size = 0; size <= MAX_FILE_BYTES; ) {
+    for (let size = 0; size <= MAX_FILE_BYTES;) {
       const count = readSync(fd, buffer);
       if (count === 0) break;
       chunks.push(buffer.slice(0, count));

@@ -111,7 +111,7 @@ export class BulkStream implements ByteStream {
   }
 
   async #writeNow(chunk: Uint8Array): Promise<void> {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       while (!this.#failure && (this.#credit === 0 || this.#stream.writableNeedsDrain)) {
         await new Promise<void>((resolve) => this.#writers.push(resolve));
       }

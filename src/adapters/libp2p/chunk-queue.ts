@@ -63,7 +63,7 @@ export class ChunkQueue {
     }
     if (first.length === count) return this.shift() as Uint8Array;
     const out = new Uint8Array(count);
-    for (let filled = 0; filled < count; ) {
+    for (let filled = 0; filled < count;) {
       const chunk = this.#chunks[this.#head] as Uint8Array;
       const part = chunk.subarray(0, count - filled);
       out.set(part, filled);

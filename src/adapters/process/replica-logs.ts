@@ -139,7 +139,7 @@ async function* readRange(path: string, start: number, end: number): AsyncGenera
   const file = await open(path, 'r').catch(() => undefined);
   if (!file) return;
   try {
-    for (let at = start; at < end; ) {
+    for (let at = start; at < end;) {
       const data = await readBlock(file, at, Math.min(BLOCK, end - at));
       if (data.length === 0) return;
       at += data.length;
@@ -184,7 +184,7 @@ class LineTimestamper {
 
   prefix(data: Uint8Array, when: (index: number) => Date): Uint8Array {
     const parts: Buffer[] = [];
-    for (let i = 0; i < data.length; ) {
+    for (let i = 0; i < data.length;) {
       const newline = data.indexOf(NEWLINE, i);
       const end = newline < 0 ? data.length : newline + 1;
       if (!this.#inLine) parts.push(Buffer.from(`${when(i).toISOString()} `));

@@ -46,7 +46,7 @@ export async function judgeJobs(
 ): Promise<Finding> {
   const patienceMs = STALL_MS + rangeOf(stress?.runTime ?? 0, durationMs)[1];
   let finished: JobView[] = [];
-  for (let progressAt = stage.now(); finished.length < planned && stage.now() - progressAt < patienceMs; ) {
+  for (let progressAt = stage.now(); finished.length < planned && stage.now() - progressAt < patienceMs;) {
     await stage.waitUntil(stage.now() + POLL_MS);
     const now = (await stage.jobs?.list())?.filter(isFinished) ?? [];
     if (now.length > finished.length) [finished, progressAt] = [now, stage.now()];

@@ -22,7 +22,7 @@ export function processesOfPeer(rootPid: number | undefined, dataDir: string): r
     all.filter((one) => one.pid === rootPid || belongs(one.pid, dataDir)).map((one) => one.pid),
   );
   const own = readProcStat(process.pid)?.session;
-  for (let grew = true; grew; ) {
+  for (let grew = true; grew;) {
     grew = false;
     const sessions = new Set(
       all.filter((one) => found.has(one.pid) && one.session !== own && one.session !== 0).map((one) => one.session),

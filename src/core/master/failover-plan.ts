@@ -97,7 +97,7 @@ export function planFailover(
     return false;
   }
 
-  for (let evictions = 0; ; ) {
+  for (let evictions = 0; ;) {
     if (ready.length > 0 && placeBatch(on.mayEvict && evictions < MAX_EVICTIONS)) evictions++;
     else if (stopping.length + leased.length > 0)
       ready.push(...(stopping.length > 0 ? stopping.splice(0) : (leased.shift() ?? [])));

@@ -102,7 +102,7 @@ async function* readEntries(
       const placeholder = options.placeholderFor?.(entry);
       if (placeholder !== undefined) return yield placeholder;
       yield entry;
-      for (let at = 0; at < size; ) {
+      for (let at = 0; at < size;) {
         const piece = new Uint8Array(Math.min(READ_BYTES, size - at));
         const { bytesRead } = await file.read(piece, 0, piece.length, at);
         if (bytesRead === 0)

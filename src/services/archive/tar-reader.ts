@@ -79,7 +79,7 @@ class Input {
 
   async exactly(length: number): Promise<Buffer> {
     const bytes = Buffer.allocUnsafe(length);
-    for (let filled = 0; filled < length; ) {
+    for (let filled = 0; filled < length;) {
       const piece = await this.upTo(length - filled);
       bytes.set(piece, filled);
       filled += piece.length;
@@ -149,7 +149,7 @@ async function* readEntry(input: Input, header: Buffer, records: Records): Async
   const extents = checkedExtents(map ?? [0, dataBytes], sizeBytes, dataBytes);
   async function* content() {
     for (const { offset, length } of extents)
-      for (let done = 0; done < length; ) {
+      for (let done = 0; done < length;) {
         const bytes = await input.upTo(length - done);
         yield { offset: offset + done, bytes };
         done += bytes.length;
@@ -230,7 +230,7 @@ function decodePax(body: Buffer): Records {
   const records: Records = new Map();
   const text = body.toString('latin1');
   const start = /(\d{1,8}) ([^=]*)=/y;
-  for (let at = 0; at < text.length && text[at] !== '\0'; ) {
+  for (let at = 0; at < text.length && text[at] !== '\0';) {
     start.lastIndex = at;
     const [head = '', length, key = ''] = start.exec(text) ?? [];
     const end = at + Number(length);

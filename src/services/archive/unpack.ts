@@ -211,7 +211,7 @@ async function make(
         try {
           let end = 0;
           for await (const { offset, bytes } of content)
-            for (end = offset; end < offset + bytes.length; )
+            for (end = offset; end < offset + bytes.length;)
               end += await fs.write(fd, bytes.subarray(end - offset), end);
           if (end < sizeBytes) await fs.ftruncate(fd, sizeBytes);
         } finally {

@@ -39,6 +39,6 @@ function identityIn(record: Buffer): string {
   let at = SESSION_ID_AT;
   // The session id, the cipher suites and the compression methods.
   for (const lengthBytes of [1, 2, 1]) at += lengthBytes + record.readUIntBE(at, lengthBytes);
-  for (at += 2; record.readUInt16BE(at) !== PRE_SHARED_KEY; ) at += 4 + record.readUInt16BE(at + 2);
+  for (at += 2; record.readUInt16BE(at) !== PRE_SHARED_KEY;) at += 4 + record.readUInt16BE(at + 2);
   return record.toString('latin1', at + 8, at + 8 + record.readUInt16BE(at + 6));
 }

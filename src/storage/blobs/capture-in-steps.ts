@@ -40,7 +40,7 @@ export function createCaptureInSteps(
     let [newBytes, newChunks, unreadBytes] = [0, 0, Number.POSITIVE_INFINITY];
     let [doneBytes, totalBytes] = [0, expectedBytes];
     let flushError: string | undefined;
-    for (let isGaining = true; ; ) {
+    for (let isGaining = true; ;) {
       const sender = receivers && new ChunkSender(deps, key, receivers, signal);
       const send: CaptureRequest['send'] =
         sender &&

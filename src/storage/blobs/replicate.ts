@@ -36,7 +36,7 @@ export function createReplication(
 
   /** While one holder was slow, the pins of the others may have run out. Repeats `renew` until all have confirmed recently. */
   async function renewPins(begun: MonoMs, renew: () => Promise<unknown>): Promise<void> {
-    for (let at = begun; clock.mono() - at > PIN_MS / 2; ) {
+    for (let at = begun; clock.mono() - at > PIN_MS / 2;) {
       at = clock.mono();
       await renew();
     }
@@ -68,7 +68,7 @@ export function createReplication(
     };
     const successor = candidates.find(({ id }) => id === placement.successor)?.id;
     const wanted = copies + Number(successor !== undefined && previous.size > 1 && !previous.has(successor));
-    for (let pending = 0; holders.size + pending < wanted && !signal.aborted; ) {
+    for (let pending = 0; holders.size + pending < wanted && !signal.aborted;) {
       const first = successor === undefined || tried.has(successor) ? [] : [successor];
       const missing = wanted - holders.size - pending - first.length;
       const next = [...first, ...holdersFor(key, candidates, missing, new Set([...tried, ...first]), previous)];

@@ -85,7 +85,7 @@ export class Pins {
       const isNew = !host.existsSync(path);
       const fd = host.openSync(path, 'a', 0o600);
       try {
-        for (let at = 0; at < bytes.length; ) at += host.writeSync(fd, bytes, at);
+        for (let at = 0; at < bytes.length;) at += host.writeSync(fd, bytes, at);
         host.fdatasyncSync(fd);
       } finally {
         host.closeSync(fd);

@@ -80,7 +80,7 @@ export async function findMissing(
     const flags = { exists: statOf(top) !== undefined, isUnsure: false, touchesDatabase: isInDatabase(path) };
     const wanted = new Set<string>();
     let blocked = '/';
-    for (let above = top; above !== ''; ) {
+    for (let above = top; above !== '';) {
       [above] = splitPath(above);
       if ((statOf(above)?.kind ?? 'directory') !== 'directory') blocked = above;
     }

@@ -27,7 +27,7 @@ export function* exactEntry(part: string, { entry, rows }: FileRows): Generator<
       continue;
     }
     // Of a hole, only what lies within an extent.
-    for (let position = offset; position < offset + piece.length; ) {
+    for (let position = offset; position < offset + piece.length;) {
       const extent = extents[next];
       if (extent === undefined) break;
       const end = Math.min(offset + piece.length, extent.offset + extent.length);

@@ -34,7 +34,7 @@ export async function* entries(
   const part = await snapshot.part(path);
   const top = pathIn(part.name, path);
   let last = pathIn(part.name, after);
-  for (let from: string | undefined = `${keyOf(last)}\0`; from !== undefined; ) {
+  for (let from: string | undefined = `${keyOf(last)}\0`; from !== undefined;) {
     const range = part.range(from, endOf(top));
     let skipped = 0;
     from = undefined;
@@ -147,7 +147,7 @@ export async function* contents(
     yield [items, await snapshot.fetch([...needed])];
   }
   const all = batches();
-  for (let batch = (await all.next()).value; batch; ) {
+  for (let batch = (await all.next()).value; batch;) {
     const [items, stored] = batch;
     // The next batch is fetched while the caller writes this one.
     const ahead = all.next();

@@ -195,7 +195,7 @@ export class PartReader {
   /** The last leaf that begins before the key, or the first. */
   async seek(key: string, ids = this.leaves): Promise<number> {
     let low = 0;
-    for (let high = key === '' ? 0 : ids.length - 1; low < high; ) {
+    for (let high = key === '' ? 0 : ids.length - 1; low < high;) {
       const middle = (low + high + 1) >> 1;
       const id = ids[middle] as ChunkId;
       if ((this.#firstKeys.get(id) ?? (await this.#firstKeyOf(id))) < key) low = middle;

@@ -112,7 +112,7 @@ function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage
 
   try {
     const outcome = ctx.job.isCommon ? yield* captureTogether(ctx, { run, readRunning, pauseOnce }) : 'unfinished';
-    for (let isDone = outcome !== 'unfinished'; !isDone; ) isDone = readRunning() || (yield* pauseOnce());
+    for (let isDone = outcome !== 'unfinished'; !isDone;) isDone = readRunning() || (yield* pauseOnce());
     collectIfGrown();
     yield { ask: 'nothing', captured: { ...run.finish(), ...(outcome === 'common' && { isCommon: true }) } };
   } finally {

@@ -164,7 +164,7 @@ function differenceOf({ entry, rows }: FileRows, path: Buffer, loaded: LoadedChu
     const into = Buffer.allocUnsafe(READ_BYTES);
     let at = 0;
     for (const piece of rows.flatMap((row) => [...piecesOf(row)]))
-      for (let done = 0; done < piece.length; ) {
+      for (let done = 0; done < piece.length;) {
         guard();
         const some = into.subarray(0, Math.min(into.length, piece.length - done));
         if (readerOf(fd)(some, at) !== some.length) return 'ends too soon';

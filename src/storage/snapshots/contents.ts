@@ -170,7 +170,7 @@ export class Contents {
   #layout(fd: number, from: number, to: number, sparse: boolean): Stretch[] {
     if (!sparse) return [{ is: 'fresh', at: from, length: to - from }];
     const found: Stretch[] = [];
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const data = dataAfter(fd, at) ?? { start: to, end: to };
       const start = Math.min(data.start, to);
       const end = Math.min(data.end, to);

@@ -111,7 +111,7 @@ export class PausedReader {
 
   /** Copies in steps, so that the guard can end the pause. */
   #copyToStaging(fd: number, from: number, length: number): void {
-    for (let done = 0; done < length; ) {
+    for (let done = 0; done < length;) {
       this.#guard();
       const got = this.#staging.take(fd, from + done, Math.min(length - done, STEP_BYTES));
       if (got === 0) throw changedInPause();

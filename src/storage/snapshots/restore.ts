@@ -300,7 +300,7 @@ function writeSmall(entry: Entry, at: Directories, load: Load): void {
 }
 
 export function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
-  for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, offset + done);
+  for (let done = 0; done < bytes.length;) done += writeSync(fd, bytes, done, bytes.length - done, offset + done);
 }
 
 /** Writes large files one after another, each from all its rows. */

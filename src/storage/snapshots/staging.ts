@@ -52,7 +52,7 @@ export class Staging {
     // The memory blocks are full and must stay intact, so an extra block serves as the copy buffer.
     this.#blocks[MEMORY_BLOCKS] ??= Buffer.allocUnsafeSlow(BLOCK_BYTES);
     const got = readSync(fd, this.#blocks[MEMORY_BLOCKS], 0, some, from);
-    for (let done = 0; done < got; )
+    for (let done = 0; done < got;)
       done += writeSync(this.#file, this.#blocks[MEMORY_BLOCKS], done, got - done, this.#end + done);
     return got;
   }
@@ -66,7 +66,7 @@ export class Staging {
   }
 
   read(into: Uint8Array, from: number): void {
-    for (let done = 0; done < into.length; ) {
+    for (let done = 0; done < into.length;) {
       const block = Math.floor((from + done) / BLOCK_BYTES);
       const at = (from + done) % BLOCK_BYTES;
       const some = Math.min(into.length - done, BLOCK_BYTES - at);

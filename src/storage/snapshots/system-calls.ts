@@ -324,7 +324,7 @@ export function dataAfter(fd: number, from: number): { readonly start: number; r
 export function punchHole(fd: number, from: number, length: number): void {
   if (libc.fallocate(fd, FALLOC_FL_PUNCH_HOLE_KEEP_SIZE, from, length) === 0) return;
   const zeros = Buffer.alloc(Math.min(length, ZEROS_BYTES));
-  for (let done = 0; done < length; )
+  for (let done = 0; done < length;)
     done += writeSync(fd, zeros, 0, Math.min(zeros.length, length - done), from + done);
 }
 

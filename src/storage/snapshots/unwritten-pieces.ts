@@ -26,7 +26,7 @@ interface Placed extends Extent {
 
 /** In order. A range whose place is unknown is left out, also after an error. */
 function* placesOf(fd: number, size: number): Generator<Placed, void, undefined> {
-  for (let from = 0; from < size; ) {
+  for (let from = 0; from < size;) {
     buffer.fill(0, 0, REQUEST.bytes);
     buffer.writeBigUInt64LE(BigInt(from), REQUEST.start);
     buffer.writeBigUInt64LE(BigInt(size - from), REQUEST.length);

@@ -117,7 +117,7 @@ class PartUpdate {
     this.#each(({ path, is }) => {
       leaveFor(path);
       const depth = open.length;
-      for (let above = path; above !== (open[depth - 1]?.path ?? ''); ) {
+      for (let above = path; above !== (open[depth - 1]?.path ?? '');) {
         [above] = splitPath(above);
         if (above !== open[depth - 1]?.path) open.splice(depth, 0, { path: above });
       }
@@ -218,7 +218,7 @@ class PartUpdate {
     const buffer = Buffer.allocUnsafe(COPY_BYTES);
     closingFd(openFile(this.#at.fd(directory), name) as number, (source) =>
       closingFd(createFile(this.#stagingFd(), 'copy'), (copy) => {
-        for (let data = dataAfter(source, 0); data !== undefined && data.start < size; ) {
+        for (let data = dataAfter(source, 0); data !== undefined && data.start < size;) {
           const read = readerOf(source)(buffer.subarray(0, Math.min(COPY_BYTES, data.end - data.start)), data.start);
           writeAll(copy, buffer.subarray(0, read), data.start);
           this.#step(0);

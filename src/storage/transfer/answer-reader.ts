@@ -24,7 +24,7 @@ export class AnswerReader {
 
   /** Throws too_large or the error of `onChunk`. The reader must not be used after that. */
   read(bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const part = bytes.subarray(at, at + this.#wanted - this.#filled);
       this.#frame.set(part, this.#filled);
       this.#filled += part.length;

@@ -237,7 +237,7 @@ export function createChunkExchange(deps: {
     };
     let bytes = 0;
     // Reading a damaged index chunk sets it aside, so the next pass fetches it.
-    for (const damaged = new Set<string>(); ; )
+    for (const damaged = new Set<string>(); ;)
       try {
         await transferAll(batches, isLeased, fetchMissing);
         return bytes;

@@ -26,7 +26,7 @@ export async function* readStored(
   signal: AbortSignal,
   perRead = IDS_PER_GET,
 ) {
-  for (let at = 0; at < ids.length; ) {
+  for (let at = 0; at < ids.length;) {
     const some = ids.slice(at, at + perRead);
     const read = await store.raw(some, READ_BYTES, signal);
     if (read.length === 0) throw new TaskOrgError('internal', 'the chunk store answered with nothing');

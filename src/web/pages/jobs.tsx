@@ -40,7 +40,7 @@ function rowsOf(jobs: JobView[]): JobView[] {
 
 async function loadAll(path: string, signal: AbortSignal): Promise<JobView[]> {
   const jobs: JobView[] = [];
-  for (let after: string | null = '0-0'; after !== null; ) {
+  for (let after: string | null = '0-0'; after !== null;) {
     const page: JobPage = await call('GET', `${path}?after=${after}`, undefined, signal);
     jobs.push(...page.items);
     after = page.next;

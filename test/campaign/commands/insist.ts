@@ -16,7 +16,7 @@ export interface Attempts {
 export async function insist(session: Session, command: Command, isDone?: () => Promise<boolean>): Promise<Attempts> {
   const codes: (number | null)[] = [];
   let output = '';
-  for (let next = command; codes.length < ATTEMPTS; ) {
+  for (let next = command; codes.length < ATTEMPTS;) {
     const result = await session.run(next);
     output += result.output;
     codes.push(result.code);

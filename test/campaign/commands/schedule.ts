@@ -183,7 +183,7 @@ function withoutDeletions(seed: string): Plan {
   };
   const steps = [stepOf(rng, shape.hasDockerVolume && rng.next() < 0.6 ? 'import-volumes' : 'up')];
   let state: State = 'running';
-  for (const length = rng.int(5, 7); steps.length < length; ) {
+  for (const length = rng.int(5, 7); steps.length < length;) {
     const possible: StepKind[] = STEPS.filter((kind) => isPossible(kind, shape, state, steps));
     const kind = pick(
       rng,

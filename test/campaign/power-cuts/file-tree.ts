@@ -60,7 +60,7 @@ const write: Workload['write'] = (n, data, rng) => {
 
 function dataOf(tar: Buffer): Data {
   const data = new Map<string, string>();
-  for (let at = 0; at < tar.length && tar[at] !== 0; ) {
+  for (let at = 0; at < tar.length && tar[at] !== 0;) {
     const field = (offset: number, length: number): string =>
       tar.toString('latin1', at + offset, at + offset + length).split('\0')[0] ?? '';
     const [path, size, type] = [field(0, 100).replace(/^\.\//, ''), Number.parseInt(field(124, 12), 8), field(156, 1)];

@@ -56,7 +56,7 @@ export function scheduleOf(seed: string, cuts: number): Round[] {
   const rng = createRng(seed);
   const rounds: Round[] = [];
   const plans = [...OPENING];
-  for (let left = cuts; left > 0; ) {
+  for (let left = cuts; left > 0;) {
     if (plans.length === 0) plans.push(...rng.shuffle(COMBINATIONS));
     const plan = plans.shift() as Plan;
     if (cutsOf(plan) > left) continue;

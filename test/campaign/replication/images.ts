@@ -35,7 +35,7 @@ export function piecesOf<T>(path: string, keep: (piece: Buffer) => T): Map<numbe
   const [piece, zeros] = [Buffer.alloc(PIECE_BYTES), Buffer.alloc(PIECE_BYTES)];
   const kept = new Map<number, T>();
   withFile(path, (fd) => {
-    for (let data = Number(lseek(fd, 0, SEEK_DATA)); data >= 0; ) {
+    for (let data = Number(lseek(fd, 0, SEEK_DATA)); data >= 0;) {
       const offset = data - (data % PIECE_BYTES);
       piece.fill(0, readSync(fd, piece, 0, PIECE_BYTES, offset));
       if (!piece.equals(zeros)) kept.set(offset, keep(piece));

@@ -63,7 +63,7 @@ export function scheduleOf(options: ScheduleOptions): Round[] {
     const chosen = options.kinds.filter((kind) => FAULTS[kind][0] === group);
     const kinds: Kind[] = [];
     let deck: Kind[] = [];
-    for (let left = options[group]; left > 0 && chosen.length > 0; ) {
+    for (let left = options[group]; left > 0 && chosen.length > 0;) {
       if (deck.length === 0) deck = rng.shuffle(chosen);
       const kind = deck.pop() as Kind;
       if (FAULTS[kind][1] > left && chosen.some((other) => FAULTS[other][1] <= left)) continue;

@@ -189,7 +189,7 @@ describe('paced starts', () => {
     const [m, all] = [machine(1), many(60)];
     let rounds = 0;
     for (let effects = m.desired(all); m.queued() > 0 || effects.length > 0; rounds++) {
-      for (let names = startsIn(effects); names.length > 0; )
+      for (let names = startsIn(effects); names.length > 0;)
         names = names.flatMap((name) => startsIn(m.started(all[Number(name.slice(1))] as DesiredReplica)));
       effects = m.load(true);
     }

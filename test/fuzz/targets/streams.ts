@@ -75,7 +75,7 @@ class FakeStream {
 /** Pieces of 1 byte up to all of it, told by the bytes: the same input is always cut alike. */
 export function* pieces(bytes: Uint8Array): Generator<Uint8Array> {
   let turn = bytes.length;
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     turn = (Math.imul(turn, 1_103_515_245) + 12_345 + (bytes[at] ?? 0)) >>> 0;
     const most = 1 << ((turn >>> 8) % 16);
     const end = Math.min(bytes.length, at + 1 + ((turn >>> 16) % most));

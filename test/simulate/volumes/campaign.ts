@@ -183,7 +183,7 @@ export function runSeeds(prefix: string, from: number, to: number, defect?: Volu
 
 /** A defect can break a lesser invariant first. With `rule`, the search goes on until a seed breaks one that matches. */
 export function findVolumeDefect(defect: VolumeDefect, rule = /./): Outcome {
-  for (let from = 0; ; ) {
+  for (let from = 0; ;) {
     const found = runSeeds(`hunt-${defect}`, from, HUNT_SEEDS, defect);
     from += found.seeds;
     if (found.broken === undefined || rule.test(found.broken.error)) return { ...found, seeds: from };

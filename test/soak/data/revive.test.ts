@@ -46,7 +46,7 @@ describe('a task with data', () => {
   test('moves without losing a single write', async () => {
     await cluster.fleet.submit(counter('mover'));
     let node = nodeOf(await cluster.untilRunning(1, 'mover'));
-    for (let compared = 0; compared < 3; ) {
+    for (let compared = 0; compared < 3;) {
       await countsTo(node, 'mover', 10 * (compared + 1));
       const moved = await cluster.cli(1, ['migrate', 'mover']);
       expect(moved).toMatchObject({ code: 0, stdout: expect.stringContaining(' -> ') });

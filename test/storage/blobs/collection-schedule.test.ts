@@ -46,7 +46,7 @@ function machine({ tookMs = 0, hadChunks = false } = {}) {
     },
     /** Runs the rounds of maintenance. */
     async pass(minutes: number): Promise<void> {
-      for (const end = m.now + minutes * MINUTE; m.now < end; ) {
+      for (const end = m.now + minutes * MINUTE; m.now < end;) {
         m.now += 10_000;
         if (await collector.isCollectionDue(never)) await collector.collect(never);
       }

@@ -115,7 +115,7 @@ async function* piecesOf(path: string, signal: AbortSignal): AsyncGenerator<Uint
   const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
   const fd = openSync(path, 'r');
   try {
-    for (let got = 1; got > 0; ) {
+    for (let got = 1; got > 0;) {
       signal.throwIfAborted();
       got = readSync(fd, piece);
       yield piece.subarray(0, got);

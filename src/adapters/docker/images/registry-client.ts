@@ -74,7 +74,7 @@ export class RegistryClient {
   async read(method: 'HEAD' | 'GET', path: string): Promise<Answer> {
     let url = new URL(`${this.#endpoint.url}/v2/${this.#repository}/${path}`);
     const { origin } = url;
-    for (let redirects = 0; ; ) {
+    for (let redirects = 0; ;) {
       const isOwn = url.origin === origin;
       const authorization = isOwn ? this.#authorization : undefined;
       const headers = { accept: MANIFEST_TYPES.join(', '), ...(authorization && { authorization }) };

@@ -102,7 +102,7 @@ export async function takeFile(
     await blocks[blocks.length - buffers.length];
   };
   for await (const piece of source)
-    for (let at = 0; at < piece.length; ) {
+    for (let at = 0; at < piece.length;) {
       const taken = Math.min(piece.length - at, LIMITS.chunkBytes - filled);
       block().set(piece.subarray(at, at + taken), filled);
       at += taken;

@@ -104,7 +104,7 @@ async function* tarOf(
     const bytes = Buffer.from((line.type === SEGMENT && line.payload) || '', 'base64');
     const length = fd === undefined ? bytes.length : (line.size as number);
     try {
-      for (let done = 0; done < length; ) {
+      for (let done = 0; done < length;) {
         if (filled === piece.length) {
           signal.throwIfAborted();
           yield piece;

@@ -63,13 +63,7 @@ export interface LabHosts {
 }
 
 export type HostLabErrorCode =
-  | 'not_root'
-  | 'not_linux'
-  | 'missing_tool'
-  | 'bad_option'
-  | 'host_down'
-  | 'host_up'
-  | 'failed';
+  'not_root' | 'not_linux' | 'missing_tool' | 'bad_option' | 'host_down' | 'host_up' | 'failed';
 
 export class HostLabError extends Error {
   readonly code: HostLabErrorCode;

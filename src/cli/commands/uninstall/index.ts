@@ -147,7 +147,7 @@ async function uninstall(options: Options): Promise<void> {
   if (leaves)
     try {
       await leaveCluster(client, view.self, options.timeout);
-      for (const poll = new Poll(100, ANSWER_MS); supervisorPid(dir) && !poll.isOverdue; ) await poll.pause();
+      for (const poll = new Poll(100, ANSWER_MS); supervisorPid(dir) && !poll.isOverdue;) await poll.pause();
     } catch (error) {
       const { message } = toTaskOrgError(error);
       if (!options.force)

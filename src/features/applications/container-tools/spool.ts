@@ -38,7 +38,7 @@ export async function withSpooled(
         );
     }
     async function* pieces(): AsyncGenerator<Uint8Array> {
-      for (let position = 0; position < sizeBytes; ) {
+      for (let position = 0; position < sizeBytes;) {
         const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(PIECE_BYTES), 0, PIECE_BYTES, position);
         if (bytesRead === 0) throw new TaskOrgError('internal', 'the temporary file became shorter');
         position += bytesRead;

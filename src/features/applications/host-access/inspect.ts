@@ -34,7 +34,7 @@ const MAX_LINKS = 40;
 /** Follows links until the path enters a mount that may hang, and returns that path. Returns undefined for a local path. */
 async function pathOnShare(source: string, mounts: readonly MountEntry[]): Promise<string | undefined> {
   const names = source.split('/');
-  for (let path = '/', links = 0; names.length > 0 && links < MAX_LINKS; ) {
+  for (let path = '/', links = 0; names.length > 0 && links < MAX_LINKS;) {
     const next = join(path, names.shift() ?? '');
     const mount = mountOf(mounts, next);
     if (mount !== undefined && mayHang(mount)) return join(next, ...names);

@@ -52,7 +52,7 @@ function printPlan({ choices, accuracy, latencyMs, explanation }: PlanView): voi
 async function untilStarted(client: ApiClient, started: SessionView, quiet: boolean): Promise<SessionView> {
   const progress = showProgress(quiet);
   let session: SessionView | undefined = started;
-  for (const poll = new Poll(POLL_MS); session?.state === 'starting'; ) {
+  for (const poll = new Poll(POLL_MS); session?.state === 'starting';) {
     const waiting = session.stages.filter(({ ready, replicas }) => ready < replicas).map(({ handler }) => handler);
     const text = `Waiting for ${waiting.join(', ')}`;
     if (poll.isNew(text) && waiting.length > 0) progress.step(text);

@@ -9,8 +9,7 @@ const RECHECK_MS = 60_000;
 const PROFILE = 'bwrap-userns-restrict';
 
 export type SandboxTrial =
-  | { readonly kind: 'works' | 'missing' | 'slow' }
-  | { readonly kind: 'failed'; readonly reason: string };
+  { readonly kind: 'works' | 'missing' | 'slow' } | { readonly kind: 'failed'; readonly reason: string };
 
 /** Creates a sandbox with the options and the user of a real run. */
 export async function trySandbox(program = 'bwrap'): Promise<SandboxTrial> {

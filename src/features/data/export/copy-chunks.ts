@@ -161,7 +161,7 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
       let reason = `no machine in reach has the image ${name}`;
       // A machine drops its cached blocks after ten minutes, so a slow upload asks again for as long as it makes progress.
       for (const node of nodes)
-        for (let before = -1; before < writer.addedBytes; )
+        for (let before = -1; before < writer.addedBytes;)
           try {
             before = writer.addedBytes;
             return await copyImage(name, node);

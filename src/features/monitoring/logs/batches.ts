@@ -52,7 +52,7 @@ export function encodeBatches(entries: readonly Entry[]): Buffer {
 /** The offsets between the whole, undamaged batches at the start of `bytes`, from 0 to the end of the last. */
 export function boundaries(bytes: Buffer): number[] {
   const offsets = [0];
-  for (let at = 0; at + BATCH_HEADER < bytes.length; ) {
+  for (let at = 0; at + BATCH_HEADER < bytes.length;) {
     const end = at + BATCH_HEADER + bytes.readUInt32BE(at);
     if (end === at + BATCH_HEADER || end > bytes.length) break;
     if (crc32(bytes.subarray(at + BATCH_HEADER, end)) !== bytes.readUInt32BE(at + 4)) break;
@@ -68,7 +68,7 @@ export function decodeBatches(bytes: Buffer): Entry[] {
   const entries: Entry[] = [];
   let start = 0;
   for (const end of boundaries(bytes)) {
-    for (let at = start + BATCH_HEADER; at + ENTRY_HEADER <= end; ) {
+    for (let at = start + BATCH_HEADER; at + ENTRY_HEADER <= end;) {
       const next = at + ENTRY_HEADER + bytes.readUInt32BE(at + 7);
       const data = bytes.subarray(at + ENTRY_HEADER, Math.min(next, end));
       entries.push({ stream: STREAMS[bytes[at] ?? 0] ?? 'mark', at: bytes.readUIntBE(at + 1, 6), data });

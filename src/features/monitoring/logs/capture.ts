@@ -79,7 +79,7 @@ export class Capture {
     const backlogBytes = Math.ceil(Math.max(this.#allowedBytes, this.#backlogBytes, OUTPUT_BLOCK_BYTES));
     // The end of the output says why a run failed, so it is read beyond the rate: of both streams, and of a poll that was behind.
     if (isLast) this.#allowedBytes = 3 * backlogBytes;
-    for (let hasMore = true; hasMore && this.#allowedBytes > 0; ) {
+    for (let hasMore = true; hasMore && this.#allowedBytes > 0;) {
       const block = await this.#reader.read(backlogBytes);
       this.#allowedBytes -= block.sizeBytes;
       hasMore = block.hasMore;

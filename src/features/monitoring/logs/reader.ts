@@ -201,7 +201,7 @@ export class LogReader implements KeptLogs {
   ): AsyncGenerator<LogEvent> {
     const { id, node, machine } = run.info;
     let until: number | undefined;
-    for (let isBehind = true; ; ) {
+    for (let isBehind = true; ;) {
       const request: ReturnType<typeof READ.request> = { id, from: progress.offset, waits: follows && !isBehind };
       const answer = await this.#askHolder(run, READ, request, signal);
       signal.throwIfAborted();

@@ -34,7 +34,7 @@ async function readAt(file: FileHandle, position: number, length: number): Promi
 }
 
 async function writeAt(file: FileHandle, position: number, bytes: Buffer): Promise<void> {
-  for (let done = 0; done < bytes.length; )
+  for (let done = 0; done < bytes.length;)
     done += (await file.write(bytes, done, bytes.length - done, position + done)).bytesWritten;
 }
 

@@ -51,7 +51,7 @@ class Bed {
   }
 
   run(ms: number): void {
-    for (const end = this.now + ms; this.now < end; ) {
+    for (const end = this.now + ms; this.now < end;) {
       this.now += 10;
       for (const event of [...(this.#later.get(this.now) ?? []), { type: 'tick' } as const]) this.post(event);
     }

@@ -334,7 +334,7 @@ describe('an entry expires', () => {
     const { state, downV } = cluster();
     downV();
     const step = trashExpiry.create();
-    for (let now = 0; ; ) {
+    for (let now = 0; ;) {
       const ctx = { state, self: META.by, wall: wallAt(now), facts: new Map(), isAlive: () => true };
       const { commands, wakeAt = 0 } = step(ctx as never, monoMs(now));
       if (commands !== undefined) return Math.round(now / DAY_MS);

@@ -14,7 +14,7 @@ vi.mock('node:fs', { spy: true });
 
 async function drain(reader: OutputReader): Promise<string> {
   let text = '';
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const block = await reader.read(1e6);
     text += (block.isCut ? '<cut>' : '') + block.chunks.map(({ data }) => Buffer.from(data)).join('');
     hasMore = block.hasMore;

@@ -96,7 +96,7 @@ test('causes come before effects, whatever the clocks say and however late this 
       DEATH,
       rng.shuffle([lost('db'), lost('web'), lost('stage', CHAIN), lost('api', STRATEGY)]),
     );
-    for (let seen = 0, now = 1000; seen < happened.length; ) {
+    for (let seen = 0, now = 1000; seen < happened.length;) {
       const fresh = happened.slice(seen, seen + rng.int(0, 6));
       seen += fresh.length;
       // This peer's own clock may be set back, too.

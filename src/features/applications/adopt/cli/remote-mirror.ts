@@ -21,7 +21,7 @@ export async function openRemoteMirror(
   const ask = serveSource(source, ended);
   await unlessAborted(link.exchange(), ended);
   const run = async (pass: string, signal: AbortSignal, onProgress?: (bytes: number) => void): Promise<void> => {
-    for (let question = await link.exchange(pass); question.length > 0; ) {
+    for (let question = await link.exchange(pass); question.length > 0;) {
       signal.throwIfAborted();
       const { answer, readBytes } = await ask(question);
       onProgress?.(readBytes);

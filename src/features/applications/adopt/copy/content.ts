@@ -35,7 +35,7 @@ export function copyContent(copy: ContentCopy): void {
   // Looking for holes would add two system calls, or a round trip, to each small file.
   const isDense = sizeBytes <= CHUNK_BYTES && stat.blocks * STAT_BLOCK_BYTES >= sizeBytes;
   let end = oldBytes;
-  for (let at = 0; at < sizeBytes; ) {
+  for (let at = 0; at < sizeBytes;) {
     const data = isDense ? { start: 0, end: sizeBytes } : from.dataAfter(at);
     const [start, stop] = [Math.min(data?.start ?? sizeBytes, sizeBytes), Math.min(data?.end ?? sizeBytes, sizeBytes)];
     if (at < Math.min(start, oldBytes)) copyHole(copy, at, start);

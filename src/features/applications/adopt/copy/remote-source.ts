@@ -164,7 +164,7 @@ export class SourceServer {
       case 'describe':
         return source.withDirectory(({ child }) => {
           const page: Description[] = [];
-          for (let bytes = 0; page.length < question.names.length && bytes < PAGE.bytes; ) {
+          for (let bytes = 0; page.length < question.names.length && bytes < PAGE.bytes;) {
             const one = describe(child(question.names[page.length] as string));
             page.push(one);
             if (one?.linkTarget || one?.xattrs.length) bytes += encodeCbor(one).length;

@@ -61,7 +61,7 @@ export async function serveVolume(volumes: Volumes, payload: Uint8Array, stream:
   const [link, done] = [new Link(stream), new AbortController()];
   try {
     const ask = serveSource(partDirectory(await volumes.keepMounted(set, done.signal), set, part), done.signal);
-    for (let question = await link.exchange(''); ; ) question = await link.exchange((await ask(question)).answer);
+    for (let question = await link.exchange(''); ;) question = await link.exchange((await ask(question)).answer);
   } finally {
     done.abort();
   }

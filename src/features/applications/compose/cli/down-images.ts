@@ -45,7 +45,7 @@ export async function findImagesToRemove(
 /** An image that is in use is only a warning, as in Docker. */
 export async function removeImages(client: ApiClient, references: ImagesToRemove): Promise<void> {
   const items: RemovalView[] = [];
-  for (const left = [...references.keys()]; left.length > 0; ) {
+  for (const left = [...references.keys()]; left.length > 0;) {
     const images = left.splice(0, REFERENCES_PER_REQUEST);
     items.push(...(await client.json<Listing<RemovalView>>('POST', '/v1/images/remove', { images })).items);
   }

@@ -70,7 +70,7 @@ export async function unmountBelow(dir: string): Promise<void> {
   const top = join(await realpath(dirname(dir)).catch(() => dirname(resolve(dir))), basename(dir));
   const mounted = (): string[] => readMounts().flatMap(({ point }) => (isWithin(point, top) ? point : []));
   // A mount can hide another, which then goes in the next round.
-  for (let points = mounted(); points.length > 0; ) {
+  for (let points = mounted(); points.length > 0;) {
     const { stderr } = await tryProgram(['umount', '-n', '-i', '-l', '--no-canonicalize', ...points.toReversed()]);
     const left = mounted();
     if (left.length >= points.length) throw new TaskOrgError('internal', `cannot unmount ${left[0]}: ${stderr.trim()}`);

@@ -207,7 +207,7 @@ export class PeerStreams {
 
 function takeBatch(out: Outgoing): Uint8Array[] {
   const parts: Uint8Array[] = [];
-  for (let bytes = 0; bytes < BATCH_BYTES && out.queue.length > 0; ) {
+  for (let bytes = 0; bytes < BATCH_BYTES && out.queue.length > 0;) {
     const { message, body } = out.queue.shift() as Outgoing['queue'][number];
     out.queuedBytes -= body.length + MESSAGE_BYTES;
     bytes += body.length + MESSAGE_BYTES;

@@ -76,7 +76,7 @@ async function runRound(
       await delay(50, undefined, { signal });
     }
     const samples: (readonly Span[])[] = [];
-    for (const end = clock.mono() + ROUND_MS; samples.length < WARM_UP + count && clock.mono() < end; ) {
+    for (const end = clock.mono() + ROUND_MS; samples.length < WARM_UP + count && clock.mono() < end;) {
       signal.throwIfAborted();
       const outcome = await runtime.dataPlane.entry(chain, session).submit(packet);
       if (outcome.status !== 'ok') return { ok: false, handler: failedHandlerOf(outcome), message: outcome.error };

@@ -94,7 +94,7 @@ export class SourceReader {
 
   async #read(): Promise<void> {
     const { clock } = this.#ctx;
-    for (let dueAt: number = clock.mono(); this.#state === 'reading'; ) {
+    for (let dueAt: number = clock.mono(); this.#state === 'reading';) {
       const waitMs = this.#entry.wantsPacketOf(this.#stage)
         ? Math.max(dueAt, this.#pausedUntil) - clock.mono()
         : POLL_MS;

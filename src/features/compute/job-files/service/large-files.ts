@@ -46,7 +46,7 @@ export function openLargeFiles(
     let block: Uint8Array<ArrayBuffer> | undefined;
     let filled = 0;
     for await (const { offset, bytes } of content)
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         block ??=
           sent.length < BLOCKS
             ? new Uint8Array(LIMITS.chunkBytes)

@@ -23,7 +23,7 @@ export async function untilJobEnds(
 ): Promise<JobDetail> {
   const deadline = Date.now() + timeoutMs;
   let job = await client.get<JobDetail>(jobPath(name), signal);
-  for (let shown = ''; job.finishedAt === null; ) {
+  for (let shown = ''; job.finishedAt === null;) {
     const waitMs = Math.ceil(Math.min(PROGRESS_MS, deadline - Date.now()));
     if (waitMs <= 0)
       throw new TaskOrgError('timeout', `stopped waiting for ${describeJob(name, job)}`, {

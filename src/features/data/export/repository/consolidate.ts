@@ -21,7 +21,7 @@ export async function consolidateIndexes(catalog: Catalog, beforeWrite: () => Pr
   const queue = [...new Set(merged.flatMap(({ packs }) => packs))];
   while (queue.length > 0) {
     const tables: PackTable[] = [];
-    for (let rows = 0; rows < INDEX_ENTRIES && queue.length > 0; ) {
+    for (let rows = 0; rows < INDEX_ENTRIES && queue.length > 0;) {
       const pack = queue.pop() as Pack;
       tables.push({ name: pack.name, table: tableOf(catalog, pack) });
       rows += rowsIn([pack]);

@@ -59,7 +59,7 @@ async function readBatch(catalog: Catalog, keys: readonly Key[]): Promise<readon
       return place === undefined ? [] : [{ ...place, want }];
     });
   let hasVanished = false;
-  for (let refreshes = 0; wanted.some(({ entry }) => entry === undefined); ) {
+  for (let refreshes = 0; wanted.some(({ entry }) => entry === undefined);) {
     if (untried().length === 0) await catalog.searchFurther();
     const places = untried();
     if (places.length === 0) {

@@ -25,7 +25,7 @@ async function* entries(): AsyncGenerator<TarEntry> {
     }
   })();
   async function* contentOf({ path, sizeBytes }: TreeEntry): TarEntry['content'] {
-    for (let offset = 0; offset < sizeBytes; ) {
+    for (let offset = 0; offset < sizeBytes;) {
       const { value: bytes } = await items.next();
       if (!(bytes instanceof Uint8Array) || offset + bytes.length > sizeBytes)
         throw new TaskOrgError('internal', `the content of ${path} does not match its size`);

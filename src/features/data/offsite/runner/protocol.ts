@@ -90,9 +90,7 @@ export type FromRunner =
   | { readonly outcome: Outcome | Tested };
 
 export type ToRunner =
-  | { readonly job: Job }
-  | { readonly answered: number }
-  | { readonly question: Question; readonly id: number };
+  { readonly job: Job } | { readonly answered: number } | { readonly question: Question; readonly id: number };
 
 /** A cut may split a surrogate pair, which the log's encoding would not preserve. */
 export const clip = (text: string, length: number = OFFSITE_LIMITS.textLength): string =>

@@ -16,7 +16,7 @@ export async function writeChangedBlocks(
     damaged.has((offset + at) / BLOCK_BYTES) ||
     wanted.compare(present, at, at + BLOCK_BYTES, at, at + BLOCK_BYTES) !== 0;
   for (let start = 0, end = 0; start < length; start = end + BLOCK_BYTES) {
-    for (end = start; end < length && differs(end); ) end += BLOCK_BYTES;
+    for (end = start; end < length && differs(end);) end += BLOCK_BYTES;
     const run = { offset: offset + start, length: end - start, data: wanted.subarray(start, end) };
     if (run.length > 0) await new Promise<void>((done) => runner.write(run, done));
   }

@@ -31,7 +31,7 @@ export function checksumsOf(data: Uint8Array): Buffer {
 }
 
 export function writeAll(fd: number, data: Uint8Array, position: number): void {
-  for (let done = 0; done < data.length; ) done += writeSync(fd, data, done, data.length - done, position + done);
+  for (let done = 0; done < data.length;) done += writeSync(fd, data, done, data.length - done, position + done);
 }
 
 /** What lies beyond the end of a file reads as zeros. */
@@ -67,7 +67,7 @@ export class ChecksumTables {
 
   /** Replaces the entries of `blocks` blocks. Without `checksums`, they become those of zeros. */
   set(first: number, blocks: number, checksums?: Uint8Array): void {
-    for (let done = 0; done < blocks; ) {
+    for (let done = 0; done < blocks;) {
       const start = (first + done) % EXTENT_BLOCKS;
       const count = Math.min(blocks - done, EXTENT_BLOCKS - start);
       const part = (checksums?.subarray(done * CHECKSUM_BYTES) ?? EMPTY_TABLE).subarray(0, count * CHECKSUM_BYTES);

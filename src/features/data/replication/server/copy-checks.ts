@@ -47,7 +47,7 @@ function extentsWithData(image: string): number[] {
   try {
     const end = Math.min(fstatSync(fd).size, MAX_VOLUME_BYTES);
     const extents: number[] = [];
-    for (let at = dataAfter(fd, 0)?.start ?? end; at < end; ) {
+    for (let at = dataAfter(fd, 0)?.start ?? end; at < end;) {
       const extent = Math.floor(at / extentBytes);
       extents.push(extent);
       at = dataAfter(fd, (extent + 1) * extentBytes)?.start ?? end;

@@ -372,7 +372,7 @@ export class MountedVolume {
 
   /** False if it stays busy. Something like an operator's shell must not keep a task from moving, so it is then only flushed. */
   async #unmount(signal: AbortSignal): Promise<boolean> {
-    for (const until = performance.now() + BUSY_MS; performance.now() < until; ) {
+    for (const until = performance.now() + BUSY_MS; performance.now() < until;) {
       await ext4.unmount(this.dir, false).catch(() => delay(BUSY_RETRY_MS, undefined, { signal }));
       if (!this.#isMounted()) return true;
     }

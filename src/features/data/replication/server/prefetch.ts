@@ -27,7 +27,7 @@ export class Prefetch {
       dropCache(image.fd);
       for (const [extent] of latestFirst) {
         const end = (extent + 1) * extentBytes;
-        for (let at = extent * extentBytes; at < end; ) {
+        for (let at = extent * extentBytes; at < end;) {
           if (!isWanted() || this.bytes >= LIMIT_BYTES) return;
           const data = dataAfter(image.fd, at);
           if (data === undefined || data.start >= end) break;

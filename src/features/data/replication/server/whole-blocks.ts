@@ -12,7 +12,7 @@ export function inWholeBlocks(blocks: Io): Io {
   const writeBlocks = (write: Write): Promise<unknown> => new Promise((resolve) => blocks.write(write, resolve));
 
   async function writeParts({ offset, length, data }: Write): Promise<void> {
-    for (let done = 0; done < length; ) {
+    for (let done = 0; done < length;) {
       const [at, rest] = [offset + done, length - done];
       const skipped = at % BLOCK_BYTES;
       const isPartial = skipped > 0 || rest < BLOCK_BYTES;

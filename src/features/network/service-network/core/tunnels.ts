@@ -15,8 +15,7 @@ export type Machines = ReadonlyMap<string, Machine>;
 
 /** A peer connection, as this machine sees it. */
 export type Connection =
-  | { readonly kind: 'direct'; readonly remoteHost: string; readonly localHost: string }
-  | { readonly kind: 'relayed' };
+  { readonly kind: 'direct'; readonly remoteHost: string; readonly localHost: string } | { readonly kind: 'relayed' };
 
 const reportOf = (machines: Machines, from: string, to: string): PathReport | undefined =>
   machines.get(from)?.paths?.[to];

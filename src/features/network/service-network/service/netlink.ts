@@ -46,7 +46,7 @@ function attribute(type: number, value: Buffer): Buffer {
 function find(attributes: Buffer | undefined, type: number): Buffer | undefined {
   if (attributes === undefined) return undefined;
   const view = viewOf(attributes);
-  for (let at = 0; at + 4 <= attributes.length; ) {
+  for (let at = 0; at + 4 <= attributes.length;) {
     const length = Math.max(4, view.getUint16(at, IS_LITTLE));
     if ((view.getUint16(at + 2, IS_LITTLE) & NLA_TYPE_MASK) === type) return attributes.subarray(at + 4, at + length);
     at += aligned(length);
