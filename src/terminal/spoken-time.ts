@@ -7,6 +7,8 @@ import type { DateRule } from '#model/dates.ts';
 type Components = ReturnType<typeof casual.parse>[number]['start'];
 
 const VAGUE = /\b(morning|afternoon|evening|(to)?night)\b/i;
+/** `day before yesterday` is a whole day, while `2 days ago` is an instant. */
+const NAMED_DAY = /\b(yesterday|today|tomorrow)\b/i;
 /** Each of these stands for several zones, of which chrono-node would pick one. */
 const SHARED_ZONES = /\b(AMT|AST|BST|CDT|CST|ECT|GST|IST|SST)\b/i;
 /** chrono-node would read 2026-13-01 as 13 January. */
@@ -36,7 +38,7 @@ function candidatesOf(found: Components): (readonly [year: number, day: number])
 function resolve(text: string, found: Components, nowMs: number, edge: DateRule['day']): number | undefined {
   const hasHour = found.isCertain('hour');
   if (!hasHour && VAGUE.test(text)) return undefined;
-  if (!hasHour && found.tags().has('result/relativeDate')) return found.date().getTime();
+  if (!hasHour && found.tags().has('result/relativeDate') && !NAMED_DAY.test(text)) return found.date().getTime();
   const hasDay = found.isCertain('day') || found.isCertain('weekday');
   if (!hasDay && (!hasHour || found.isCertain('month'))) return undefined;
   const isComplete = found.isCertain('year') || /\bnext\b/i.test(text);

@@ -107,8 +107,8 @@ test('checks can be turned off, and a misspelt kind is named', () => {
   });
 });
 
-test('whatever a check finds, its fault is cleared at most 16 times in an hour', () => {
-  fc.assert(
+test('whatever a check finds, its fault is cleared at most 16 times in an hour', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 1, max: 320 }), { minLength: 1, maxLength: 8 }), (healthySeconds) => {
       let state = UNCHECKED;
       let clears = 0;

@@ -47,8 +47,8 @@ it.each<[unknown, number | undefined]>([
   [null, undefined],
 ])('duration %j is %j ms', (text, ms) => expect(parseDurationMs(text)).toBe(ms));
 
-it('what is shown reads back: exactly where it is short, within half a percent elsewhere', () => {
-  fc.assert(
+it('what is shown reads back: exactly where it is short, within half a percent elsewhere', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 0, max: 2 ** 50 }), (n) => {
       expect(Math.abs((parseBytes(formatBytes(n)) ?? Number.NaN) - n)).toBeLessThanOrEqual(n * 0.005);
       const ms = n % 10_000_000_000;

@@ -19,10 +19,10 @@ test('an address is in no range of the other IP version', () => {
 test.for([
   { family: 'ipv4', parts: 4, max: 0xff, radix: 10, separator: '.', bits: 32 },
   { family: 'ipv6', parts: 8, max: 0xffff, radix: 16, separator: ':', bits: 128 },
-] as const)("ranges of $family agree with Node's BlockList", ({ family, parts, max, radix, separator, bits }) => {
+] as const)("ranges of $family agree with Node's BlockList", async ({ family, parts, max, radix, separator, bits }) => {
   const numbers = fc.array(fc.integer({ min: 1, max }), { minLength: parts, maxLength: parts });
   const text = (all: number[]): string => all.map((part) => part.toString(radix)).join(separator);
-  fc.assert(
+  await fc.assert(
     fc.property(numbers, fc.nat(parts - 1), fc.nat(max), fc.nat(bits), (base, at, changed, prefix) => {
       const address = text(base.with(at, changed));
       const oracle = new BlockList();

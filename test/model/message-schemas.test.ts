@@ -299,7 +299,7 @@ describe('messages', () => {
       }
     }
   });
-  it('of any bytes never throw', () => {
+  it('of any bytes never throw', async () => {
     const broken = fc
       .tuple(fc.constantFrom(...messages), fc.nat(), fc.integer({ min: 0, max: 255 }))
       .map(([[channel, message], at, byte]) => {
@@ -308,7 +308,7 @@ describe('messages', () => {
         return [channel, bytes] as const;
       });
     const noise = fc.tuple(fc.constantFrom(...WIRE_CHANNELS), fc.uint8Array({ maxLength: 64 }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(broken, noise), ([channel, bytes]) => {
         const r = decodeMessage(channel, bytes);
         // What is taken is sound: it goes out again and comes back the same.

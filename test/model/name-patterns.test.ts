@@ -24,10 +24,10 @@ it.each([
   ['가', []],
 ])('matches %s', (pattern, found) => expect(NAMES.filter(matching(pattern))).toEqual(found));
 
-it('keeps the meaning of the released search, and matches all that it finds', () => {
+it('keeps the meaning of the released search, and matches all that it finds', async () => {
   expect(['*.heic', 'cafe', 'CAFÉ'].map((text) => NAMES.filter(containing(text)).length)).toEqual([0, 0, 2]);
   const text = fc.string({ unit: fc.constantFrom(...'aÉΣß*?[]\\\u0301\u3099か😀') });
-  fc.assert(
+  await fc.assert(
     fc.property(text, text, text, (before, part, after) => {
       const name = before + part + after;
       return !containing(part)(name) || matching(part)(name);

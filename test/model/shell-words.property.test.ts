@@ -19,8 +19,8 @@ it('a shell reads every ASCII character back, alone and beside a letter', () => 
   expect(argumentsInShell(words)).toEqual(words);
 });
 
-it('a shell and shellWords read any quoted words back', () => {
-  fc.assert(
+it('a shell and shellWords read any quoted words back', async () => {
+  await fc.assert(
     fc.property(fc.array(word, { maxLength: 50, size: 'max' }), (words) => {
       expect(argumentsInShell(words)).toEqual(words);
       expect(shellWords(words.map(quoteWord).join(' '))).toEqual({ ok: true, words });

@@ -295,7 +295,7 @@ describe('what is refused', () => {
     }));
 });
 
-it('never throws, and what it takes fits the schema of the cluster', () => {
+it('never throws, and what it takes fits the schema of the cluster', async () => {
   const fits = Compile(TaskSpec);
   const key = fc.constantFrom(
     'name',
@@ -340,7 +340,7 @@ it('never throws, and what it takes fits the schema of the cluster', () => {
   // A document with several random fields is nearly always refused.
   const fields = fc.oneof(fc.dictionary(key, value), fc.dictionary(key, value, { minKeys: 1, maxKeys: 1 }));
   const takenFields = new Set<string>();
-  fc.assert(
+  await fc.assert(
     fc.property(fields, fc.boolean(), (doc, sound) => {
       const r = parseTaskDocument(sound ? { ...doc, ...base } : doc);
       if (r.ok) expect(fits.Errors(r.spec)).toEqual([]);

@@ -37,9 +37,9 @@ describe('join token', () => {
     for (let length = 0; length < text.length; length++) expect(codeOf(text.slice(0, length))).toBe('token_invalid');
   });
 
-  test('is refused when any character is another', () => {
+  test('is refused when any character is another', async () => {
     const text = encodeToken(token);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 0, max: text.length - 1 }), fc.constantFrom(...'abcXYZ019_-=/+ é'), (at, other) => {
         // The last character may hold bits that no byte uses; white space is dropped.
         fc.pre(text[at] !== other && other !== ' ' && at < text.length - 1);
@@ -48,10 +48,10 @@ describe('join token', () => {
     );
   });
 
-  test('is refused when it is anything else', () => {
+  test('is refused when it is anything else', async () => {
     for (const text of ['', 'hello', 'torg1_', 'torg2_abcd', `torg1_${'A'.repeat(20_000)}`, 'torg1_AAAAAAAAAAAA'])
       expect(codeOf(text)).toBe('token_invalid');
-    fc.assert(fc.property(fc.string(), (text) => codeOf(`torg1_${text}`) === 'token_invalid'));
+    await fc.assert(fc.property(fc.string(), (text) => codeOf(`torg1_${text}`) === 'token_invalid'));
   });
 
   test('is refused when a field is missing or of another kind, however right its checksum', () => {

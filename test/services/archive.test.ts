@@ -234,8 +234,10 @@ describe.skipIf(lacks('linux', 'program:tar'))('unusual files', () => {
     expect(entries.map(({ name }) => statSync(join(to, name)).mode & 0o7777)).toEqual([0o755, 0o6755]);
   });
 
-  it('have a printable name that maps back to the same bytes', () => {
+  it('have a printable name that maps back to the same bytes', async () => {
     const bytes = fc.array(fc.oneof(fc.integer({ min: 1, max: 255 }), fc.constantFrom(...Buffer.from('\\x5cé\ufffd'))));
-    fc.assert(fc.property(bytes, (name) => bytesOfName(printableOf(Buffer.from(name))).equals(Buffer.from(name))));
+    await fc.assert(
+      fc.property(bytes, (name) => bytesOfName(printableOf(Buffer.from(name))).equals(Buffer.from(name))),
+    );
   });
 });

@@ -86,7 +86,7 @@ describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', () 
   it('shows random trees as they were, also through an overlay, except for the marks of another overlay', async () => {
     const original = fresh();
     makeOddFiles(original);
-    for (const [i, tree] of fc.sample(anyLargeTree, { seed: 129, numRuns: 12 }).entries()) {
+    for (const [i, tree] of (await fc.sample(anyLargeTree, { seed: 129, numRuns: 12 })).entries()) {
       fs.mkdirSync(join(original, `${i}`));
       makeTree(join(original, `${i}`), tree);
     }
@@ -117,7 +117,7 @@ describe.skipIf(lacks('root', 'file:/dev/fuse', 'ext4'))('a mounted backup', () 
     const { top } = await mounted(original);
     const file = await open(join(top, 'file'));
     const anyRange = fc.tuple(fc.oneof(fc.nat(size), fc.integer({ min: size - 4 * MIB, max: size + 9 })), fc.nat(MIB));
-    for (const [position, length] of fc.sample(anyRange, { seed: 129, numRuns: 100 })) {
+    for (const [position, length] of await fc.sample(anyRange, { seed: 129, numRuns: 100 })) {
       const [expected, actual] = [Buffer.alloc(length), Buffer.alloc(length)];
       expect((await file.read(actual, { position })).bytesRead).toBe(fs.readSync(fd, expected, { position }));
       expect(actual.equals(expected), `${length} bytes at ${position}`).toBe(true);

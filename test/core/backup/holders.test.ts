@@ -31,8 +31,8 @@ const moved = (before: readonly StoreCandidate[], after: readonly StoreCandidate
 };
 
 describe('holders of a data set', () => {
-  it('are as many as wanted, or as there are, each once, whoever asks and in whatever order', () => {
-    fc.assert(
+  it('are as many as wanted, or as there are, each once, whoever asks and in whatever order', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 0, max: 12 }), fc.integer({ min: 1, max: 7 }), fc.nat(2999), (count, copies, n) => {
         const among = machines(count);
         const set = sets[n] as DataSetId;
@@ -43,8 +43,8 @@ describe('holders of a data set', () => {
     );
   });
 
-  it('stay when machines come and go: one of n moves about 1/n of the copies, and only its own', () => {
-    fc.assert(
+  it('stay when machines come and go: one of n moves about 1/n of the copies, and only its own', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 4, max: 24 }), fc.integer({ min: 1, max: 3 }), fc.nat(), (count, copies, n) => {
         const all = machines(count);
         const gone = all[n % count] as StoreCandidate;

@@ -58,9 +58,9 @@ test('a fast disk does not read a large volume every day either', () => {
   expect(volumes[0]?.readBytes).toBe(2 * 128 * GIB);
 });
 
-test('any mixture of volumes stays near the budget, and each gets its share', () => {
+test('any mixture of volumes stays near the budget, and each gets its share', async () => {
   const size = fc.oneof(fc.integer({ min: MIB, max: 2 * GIB }), fc.integer({ min: GIB, max: 2 * TIB }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(size, { minLength: 1, maxLength: 12 }), (sizes) => {
       const { disk, volumes, run } = machine(sizes);
       run(3 * DAY_MS);
@@ -122,7 +122,7 @@ test('progress survives a restart, and a damaged file only loses it', async () =
   const again = (await openReadingBudget(dir)).budget;
   expect([again.progress(), again.lastChunk]).toEqual([[progress], 'chunk']);
   const negative = JSON.stringify({ checks: [{ ...progress, doneBytes: -1 }], lastChunk: null });
-  for (const text of [negative, ...fc.sample(fc.oneof(fc.json(), fc.string()), { seed: 1, numRuns: 50 })]) {
+  for (const text of [negative, ...(await fc.sample(fc.oneof(fc.json(), fc.string()), { seed: 1, numRuns: 50 }))]) {
     writeFileSync(join(dir, 'trees/checks.json'), text);
     expect((await openReadingBudget(dir)).budget.progress()).toEqual([]);
   }

@@ -121,7 +121,7 @@ describe('chooseVoters', () => {
     expect(choose([...many('AB'), machine('C', dead(20_000))], 'ABC', 'B', true)).toBe('B');
   });
 
-  test('always odd, committable, made of admitted peers, and stable once taken', () => {
+  test('always odd, committable, made of admitted peers, and stable once taken', async () => {
     // With even odds for each fault, hardly any cluster could change its voters.
     const rarely = fc.constantFrom(false, false, false, false, false, false, false, true);
     const mostly = rarely.map((value) => !value);
@@ -137,7 +137,7 @@ describe('chooseVoters', () => {
       logLost: rarely,
       votes: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(candidate, { minLength: 1, maxLength: 9 }), fc.boolean(), (list, shrink) => {
         const admitted = list.map(({ votes: _, since, ...m }, i) => machine(`N${i}`, { ...m, since: since as MonoMs }));
         const current = admitted.filter((_, i) => list[i]?.votes).map((m) => m.id);

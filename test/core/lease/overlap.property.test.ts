@@ -246,10 +246,10 @@ function world(seed: number) {
   return { runs, granted, generations: slot.g };
 }
 
-test('no two generations of an exclusive slot ever run at once', () => {
+test('no two generations of an exclusive slot ever run at once', async () => {
   let moved = 0;
   let ran = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       const { runs, generations } = world(seed);
       moved += generations;

@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createWakeQueue } from '#core/lease/wake-queue.ts';
 
-test('behaves as a plain map of times, whatever is set, moved and deleted', () => {
+test('behaves as a plain map of times, whatever is set, moved and deleted', async () => {
   const opOf = (...kinds: string[]) =>
     fc.tuple(fc.constantFrom(...kinds), fc.integer({ min: 0, max: 20 }), fc.integer({ min: 0, max: 1000 }));
   const mixed = fc.array(opOf('set', 'earlier', 'delete', 'due'), { maxLength: 60, size: 'max' });
@@ -10,7 +10,7 @@ test('behaves as a plain map of times, whatever is set, moved and deleted', () =
   const piledUp = fc
     .tuple(fc.array(opOf('set'), { minLength: 100, maxLength: 120 }), mixed)
     .map(([moves, rest]) => [['set', 21, 0] as const, ...moves, ...rest]);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(mixed, piledUp), (ops) => {
       const queue = createWakeQueue();
       const model = new Map<string, number>();

@@ -127,9 +127,9 @@ function world(seed: number) {
   return { problems, assigned };
 }
 
-test('decided once, accepted, and in the end everything has its place or its reason', () => {
+test('decided once, accepted, and in the end everything has its place or its reason', async () => {
   let assigned = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       const w = world(seed);
       assigned += w.assigned;

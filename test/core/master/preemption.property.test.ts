@@ -29,7 +29,7 @@ const anyTask = fc.record({
   isGroup: fc.constantFrom(false, false, false, true),
 });
 
-test('after the loss of a machine the master does what what-if said, comes to rest, and overcommits nothing', () => {
+test('after the loss of a machine the master does what what-if said, comes to rest, and overcommits nothing', async () => {
   let evictions = 0;
   const property = fc.property(fc.array(anyTask, { minLength: 12, maxLength: 30 }), (drawn) => {
     const h = preemptionBed(NODES);
@@ -68,6 +68,6 @@ test('after the loss of a machine the master does what what-if said, comes to re
     expect([A, B, C].every((node) => hasRoom(node))).toBe(true);
     evictions += evicted.length;
   });
-  fc.assert(property, { numRuns: lacks('soak') ? 60 : 2000 });
+  await fc.assert(property, { numRuns: lacks('soak') ? 60 : 2000 });
   expect(evictions).toBeGreaterThan(10);
 }, 300_000);

@@ -280,14 +280,14 @@ describe('cost and size', () => {
   });
 });
 
-it('any mix of faults: once they end, every running peer is alive for every running peer, within 10 s', () => {
+it('any mix of faults: once they end, every running peer is alive for every running peer, within 10 s', async () => {
   const fault = fc.record({
     kind: fc.constantFrom('kill', 'restart', 'agent', 'stall', 'split', 'oneway', 'drop'),
     who: fc.nat(4),
     other: fc.nat(4),
     pause: fc.integer({ min: 1, max: 1500 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(1_000_000), fc.array(fault, { minLength: 1, maxLength: 8 }), (seed, faults) => {
       const net = new Network({ peers: 5, seed, bootLoss: 0.02 });
       net.run(500);

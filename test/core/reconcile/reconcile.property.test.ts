@@ -222,9 +222,9 @@ function world(seed: number) {
   return { problems, missing, started };
 }
 
-test('no slot has two replicas, no exclusive replica runs outside its lease, and in the end what is wanted runs', () => {
+test('no slot has two replicas, no exclusive replica runs outside its lease, and in the end what is wanted runs', async () => {
   let started = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       const w = world(seed);
       started += w.started;

@@ -307,14 +307,14 @@ describe('a batch', () => {
     expect(placed.slice(0, 3).map(nodeOf).sort()).toEqual(['a', 'b', 'c']);
     expect(placed[3]).toMatchObject({ ok: false, reason: 'all 3 machines have the port 8080/tcp taken' });
   });
-  it('never reserves more than there is, and never leaves a slot waiting that would fit', () => {
+  it('never reserves more than there is, and never leaves a slot waiting that would fit', async () => {
     const spec = fc.record({
       cpus: fc.constantFrom(0, 0.5, 1, 3),
       memoryBytes: fc.constantFrom(0, GIB, 3 * GIB),
       gpus: fc.constantFrom(0, 0, 1),
       priority: fc.integer({ min: -2, max: 2 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(spec, { maxLength: 40, size: 'max' }),
         fc.array(fc.record({ cpus: fc.integer({ min: 1, max: 8 }), gpus: fc.constantFrom(0, 2) }), { maxLength: 6 }),

@@ -98,7 +98,7 @@ const draft: fc.Arbitrary<Draft | Apt> = fc.oneof(
   },
 );
 /** Shrinking a failure stops after a while: a long counterexample is better than none. */
-const BUDGET = { numRuns: 150, interruptAfterTimeLimit: 20_000 };
+const BUDGET = { numRuns: 150, plugins: [fc.interruptAfterTimeLimit(20_000)] };
 const steps = fc.array(fc.tuple(draft, fc.integer({ min: 0, max: 2 * HOUR })), { maxLength: 120, size: 'max' });
 
 function aptDraft(state: ClusterState, step: Exclude<Apt, 'assign-next'>, at: number): Draft {
@@ -185,8 +185,8 @@ const pairs = (store: ReadonlyMap<string, unknown>): StatePut[] =>
 /** Everything but the heap's inner order, which a total order makes irrelevant. */
 const comparable = ({ forgetting, ...rest }: ClusterState): unknown => ({ ...rest, forgetting: forgetting.size });
 
-it('what is written is what is held; restored peers are like the others', () => {
-  fc.assert(
+it('what is written is what is held; restored peers are like the others', async () => {
+  await fc.assert(
     fc.property(steps, fc.nat(60), (sequence, cut) => {
       const state = createState();
       let other: ClusterState | undefined;
@@ -215,8 +215,8 @@ it('what is written is what is held; restored peers are like the others', () => 
   );
 });
 
-it('generations strictly rise, slots are open once, indexes equal a scan, removed ids stay away', () => {
-  fc.assert(
+it('generations strictly rise, slots are open once, indexes equal a scan, removed ids stay away', async () => {
+  await fc.assert(
     fc.property(steps, (sequence) => {
       const state = createState();
       const highest = new Map<string, Generation>();
@@ -248,10 +248,10 @@ it('generations strictly rise, slots are open once, indexes equal a scan, remove
   );
 });
 
-it('the newest backup never goes back, and every replica begins with it', () => {
+it('the newest backup never goes back, and every replica begins with it', async () => {
   let committed = 0;
   let branched = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (sequence) => {
       const state = createState();
       let at = START;

@@ -4,9 +4,9 @@ import { FrameError, FrameReader } from '#adapters/libp2p/frame-reader.ts';
 import { frame } from '#adapters/libp2p/length-prefix.ts';
 
 describe('frame reader', () => {
-  test('gives the same frames however the bytes are cut', () => {
+  test('gives the same frames however the bytes are cut', async () => {
     const frames = fc.array(fc.uint8Array({ minLength: 1, maxLength: 300, size: 'max' }), { maxLength: 12 });
-    fc.assert(
+    await fc.assert(
       fc.property(frames, fc.array(fc.integer({ min: 1, max: 97 }), { minLength: 1 }), (sent, cuts) => {
         const bytes = Buffer.concat(sent.map((payload) => frame(payload)));
         const got: string[] = [];
@@ -22,11 +22,11 @@ describe('frame reader', () => {
     );
   });
 
-  test('never throws anything but FrameError, whatever arrives', () => {
+  test('never throws anything but FrameError, whatever arrives', async () => {
     // Random bytes alone hardly ever begin with a length that is allowed.
     const whole = fc.uint8Array({ minLength: 1, maxLength: 48, size: 'max' }).map((payload) => frame(payload));
     const lengths: number[] = [];
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.oneof(whole, fc.uint8Array({ maxLength: 64, size: 'max' }))), (chunks) => {
         const reader = new FrameReader(32, (payload) => lengths.push(payload.length));
         try {

@@ -37,14 +37,14 @@ function bytesReadFrom(mount: string): number {
   return 512 * Number(sectors);
 }
 
-it('finds exactly the bytes of a file that are outside the written ranges', () => {
+it('finds exactly the bytes of a file that are outside the written ranges', async () => {
   const lengths = fc.array(fc.tuple(fc.nat(4), fc.integer({ min: 1, max: 6 }), fc.nat(40)), { maxLength: 6 });
   const inOrder = (steps: [number, number, number][]) => {
     let end = 0;
     return steps.map(([gap, length, physical]) => ({ offset: (end += gap + length) - length, length, physical }));
   };
   const bytesIn = ({ offset, length }: Extent) => Array.from({ length }, (_, i) => offset + i);
-  fc.assert(
+  await fc.assert(
     fc.property(lengths, lengths, (a, b) => {
       const [places, written] = [inOrder(a), inOrder(b)];
       const touched = new Set(written.flatMap(bytesIn));

@@ -35,14 +35,14 @@ function* split(chunker: Chunker, bytes: Uint8Array): Generator<Uint8Array> {
 }
 
 describe('chunker', () => {
-  it('loses nothing and keeps to its sizes, whatever the data', () => {
+  it('loses nothing and keeps to its sizes, whatever the data', async () => {
     const chunker = new Chunker(KEY, SMALL);
     const data = fc.oneof(
       fc.uint8Array({ maxLength: 5000, size: 'max' }),
       fc.tuple(fc.nat(255), fc.nat(5000)).map(([value, length]) => new Uint8Array(length).fill(value)),
       fc.tuple(fc.nat(), fc.nat(20_000)).map(([seed, length]) => noise(seed, length)),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(data, (bytes) => {
         const chunks = [...split(chunker, bytes)];
         expect(Buffer.concat(chunks).equals(bytes)).toBe(true);
@@ -54,9 +54,9 @@ describe('chunker', () => {
     );
   });
 
-  it('cuts a stream as it cuts the same bytes in memory, however the reads fall', () => {
+  it('cuts a stream as it cuts the same bytes in memory, however the reads fall', async () => {
     const chunker = new Chunker(KEY, SMALL);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.nat(),
         fc.nat(30_000),
@@ -77,10 +77,10 @@ describe('chunker', () => {
     );
   });
 
-  it('an edit anywhere changes the chunks around it only', () => {
+  it('an edit anywhere changes the chunks around it only', async () => {
     const chunker = new Chunker(KEY, SMALL);
     const length = 60_000;
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.nat(),
         fc.nat(length),

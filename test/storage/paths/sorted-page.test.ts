@@ -23,9 +23,9 @@ it('lists folders first, numbers by value, and each of two names that collate al
   expect(everyPage(rows, { limit: 2, descending: true })).toEqual(['z', ...files.toReversed()]);
 });
 
-it('keeps the order across pages of any size', () => {
+it('keeps the order across pages of any size', async () => {
   const timeOf = (n: number): number => (n % 4) - 1.5;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(fc.nat(500), { size: 'medium' }), fc.integer({ min: 1, max: 9 }), (numbers, limit) => {
       const rows = numbers.map((n) => row(`p${n}`, 'file', timeOf(n)));
       const expected = numbers.toSorted((a, b) => timeOf(a) - timeOf(b) || a - b).map((n) => `p${n}`);

@@ -36,7 +36,7 @@ afterAll(end);
 describe('a snapshot and what is restored from it', () => {
   it('are the same in every byte, name, owner, mode, time, link, hole and attribute, for any tree', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.oneof(anyTree, anyLargeTree), async (entries) => {
+      fc.property(fc.oneof(anyTree, anyLargeTree), async (entries) => {
         const source = mkdtempSync(join(dir, 'source-'));
         makeTree(source, entries);
         const part = { name: 'volume/data', path: source };
@@ -53,7 +53,7 @@ describe('a snapshot and what is restored from it', () => {
         expect(copy.root).toBe(root);
       }),
       // As many as a busy machine manages.
-      { numRuns: lacks('soak') ? 10 : 25, interruptAfterTimeLimit: 120_000, markInterruptAsFailure: false },
+      { numRuns: lacks('soak') ? 10 : 25, plugins: [fc.interruptAfterTimeLimit(120_000)] },
     );
   }, 180_000);
 

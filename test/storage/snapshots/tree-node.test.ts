@@ -25,7 +25,7 @@ const content = fc.record(
 );
 const entry = fc.record({ stat, content: fc.option(content, { nil: undefined }), leftOut: fc.nat(2) }, plain);
 
-it('returns what was assigned last, whatever is assigned to other nodes', () => {
+it('returns what was assigned last, whatever is assigned to other nodes', async () => {
   const property = fc.property(fc.array(fc.tuple(entry, entry), { minLength: 5 }), (pairs) => {
     const nodes = pairs.map(([first]) => Object.assign(new TreeNode('', undefined, UNSCANNED), first));
     for (const [i, [, last]] of pairs.entries()) Object.assign(nodes[i] as TreeNode, last);
@@ -34,7 +34,7 @@ it('returns what was assigned last, whatever is assigned to other nodes', () => 
     );
     expect(nodes.map(({ pieceCount }) => pieceCount)).toEqual(pairs.map(([, last]) => last.content?.pieces.length));
   });
-  fc.assert(property, { seed: 1, numRuns: 200 });
+  await fc.assert(property, { seed: 1, numRuns: 200 });
 });
 
 it('gives a packed file and its hard link the chunk that is stored later', () => {

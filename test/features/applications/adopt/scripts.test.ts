@@ -151,7 +151,7 @@ it('names no project in the replacement of a loop over folders', () => {
   ]);
 });
 
-it('reads any file, and follows no JavaScript', () => {
+it('reads any file, and follows no JavaScript', async () => {
   const piece = fc.constantFrom(
     'A=',
     '$A',
@@ -171,7 +171,7 @@ it('reads any file, and follows no JavaScript', () => {
     'docker exec ',
     'shopdb',
   );
-  for (const pieces of fc.sample(fc.array(piece, { maxLength: 60, size: 'max' }), { seed: 92, numRuns: 100 }))
+  for (const pieces of await fc.sample(fc.array(piece, { maxLength: 60, size: 'max' }), { seed: 92, numRuns: 100 }))
     for (const { text } of advise({ 'etc/rc.local': pieces.join('') })) expect(text).toMatch(/docker|\/srv|\$/);
   expect(advise({ 'etc/crontab': 'ROOT/a.js', 'a.js': '#!/bin/sh\ndocker exec shopdb x' })).toEqual([]);
 });
@@ -192,12 +192,12 @@ it('says to disable what starts the project at boot, but not a unit that a timer
   ]);
 });
 
-it('takes any text, and replaces only lines that call Docker', () => {
+it('takes any text, and replaces only lines that call Docker', async () => {
   const word = fc.oneof(
     fc.string({ maxLength: 5 }),
     fc.constantFrom('docker', 'exec', 'compose', 'shopdb', '/srv/shop', '$&'),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(word), (words) => {
       const text = words.join(' ');
       const lines = [

@@ -121,7 +121,7 @@ it("gives pasted text neither the machine's files nor its environment", () => {
   expect(errorsOf(() => paste('volumes: ["./a:/a"]'))).toContain('needs the project directory');
 });
 
-it('answers any value of a key with a stack or an input error', () => {
+it('answers any value of a key with a stack or an input error', async () => {
   const keys =
     'build ports volumes networks depends_on deploy healthcheck secrets extends environment ulimits x-task-org links init scale gpus';
   const word = fc.constantFrom(
@@ -147,7 +147,7 @@ it('answers any value of a key with a stack or an input error', () => {
     maxDepth: 2,
     maxKeys: 3,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...keys.split(' ')), value, (key, item) => {
       expect(() => errorsOf(() => translateProject(load(web(`${key}: ${JSON.stringify(item)}`))))).not.toThrow();
     }),

@@ -261,7 +261,7 @@ describe.skipIf(lacks('program:git', 'program:sops', 'program:age-keygen'))('wha
     );
     const unreadable = fc.option(fc.tuple(anyFile, fc.constantFrom(GIT_CRYPT, LFS)), { freq: 2 });
     const commit = fc.tuple(fc.array(change, { minLength: 2, maxLength: 6 }), unreadable);
-    const property = fc.asyncProperty(fc.array(commit, { minLength: 4, maxLength: 4 }), async (commits) => {
+    const property = fc.property(fc.array(commit, { minLength: 4, maxLength: 4 }), async (commits) => {
       const { server, old, stack, sync, push, read } = await deployedStack({
         volumes: [
           ...['./ro:/ro:ro', './rw:/rw', 'OLD/absolute:/absolute:ro', './adopted:/adopted'],

@@ -106,11 +106,11 @@ describe('a grant', () => {
     expect(shop.missing({ privileged: undefined })).toBe('privileged: true');
   });
 
-  test('is needed for exactly what a limited token is refused', () => {
+  test('is needed for exactly what a limited token is refused', async () => {
     const fields = fc
       .subarray(KINDS, { maxLength: 2 })
       .map((kinds) => Object.assign({}, ...kinds.map(([, one]) => one)));
-    fc.assert(
+    await fc.assert(
       fc.property(fields, fields, (deployed, changes) => {
         const shop = shopWith(deployed);
         expect(shop.missing(changes) === '').toBe(shop.forToken(changes) === '');

@@ -218,10 +218,10 @@ describe.skipIf(lacks('program:git'))("a repository's variables", () => {
     expect(await changedBy({ C: '1' })).toEqual(['shop', 'notes']);
   });
 
-  test('keep any value', () => {
+  test('keep any value', async () => {
     const value = fc.string({ unit: fc.constantFrom(...'"\'\\$\n\r\t #{}=`an0é'), maxLength: 12 });
     const isKept = (text: string) => variablesIn(assignmentOf(['KEY', text]))?.get('KEY') === text;
-    fc.assert(fc.property(value, isKept), { seed: 1, numRuns: 300 });
+    await fc.assert(fc.property(value, isKept), { seed: 1, numRuns: 300 });
   });
 });
 

@@ -498,10 +498,10 @@ describe("the cluster's variables", () => {
     expect(withClusterVariables('A=1\n', 'URL=db://$KEY@db\n', false)).toContain('db://$KEY@db');
   });
 
-  test('keep any value', () => {
+  test('keep any value', async () => {
     const unit = fc.constantFrom(...'"\'\\$\n\r\t #{}=`an0é', '\u{1f600}');
     const escaped: Record<string, string> = { '\n': '\\n', '\r': '\\r', '"': '\\"', '\\': '\\\\', $: '$$' };
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit, maxLength: 12 }), (value) => {
         const stored = `KEY="${[...value].map((one) => escaped[one] ?? one).join('')}"\n`;
         expect(variablesIn(stored)?.get('KEY')).toBe(value);

@@ -26,7 +26,7 @@ function fitsSomehow(tasks: readonly { mib: number; avoids: NodeId | undefined }
   );
 }
 
-test('status finds nine in ten of the losses that fit, and the failover then starts everything and overfills no machine', () => {
+test('status finds nine in ten of the losses that fit, and the failover then starts everything and overfills no machine', async () => {
   const counts = { couldFit: 0, missed: 0 };
   const clusters = [
     fc.array(anyMachine, { minLength: 3, maxLength: 3 }),
@@ -71,7 +71,7 @@ test('status finds nine in ten of the losses that fit, and the failover then sta
     counts.couldFit += Number(couldFit);
     counts.missed += Number(couldFit && !isSaidToFit);
   });
-  fc.assert(property, { seed: 90, numRuns: 150 });
+  await fc.assert(property, { seed: 90, numRuns: 150 });
   // The first figure depends only on the inputs, and the second should only ever be lowered.
   expect(counts.couldFit, 'clusters that an exhaustive search fits').toBe(93);
   expect(counts.missed, 'of those, the clusters for which status reports a shortfall').toBeLessThanOrEqual(9);

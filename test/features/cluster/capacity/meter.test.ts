@@ -31,28 +31,32 @@ function task(replicas = 1) {
   return self;
 }
 
-test('a figure is rounded up by little', () => {
+test('a figure is rounded up by little', async () => {
   const property = fc.property(fc.integer({ min: 0, max: 2 ** 42 }), (bytes) => {
     expect(coarse(bytes)).toBeGreaterThanOrEqual(bytes);
     expect(coarse(bytes)).toBeLessThanOrEqual(bytes + Math.max(4 * MIB, bytes / 16));
   });
-  fc.assert(property, { seed: 90 });
+  await fc.assert(property, { seed: 90 });
 });
 
 describe('the need of a task', () => {
-  test('is recorded once, and an idle day of noise adds no log entry', () => {
-    const property = fc.property(fc.integer({ min: 1, max: 9000 }), fc.infiniteStream(fc.nat(1000)), (mib, noise) => {
-      const share = (): number => (noise.next().value as number) / 1000;
-      const idle = task();
-      const run = (minutes: number) =>
-        idle.run(
-          minutes,
-          () => mib * (1 + 0.04 * share()),
-          () => 0.03 * share(),
-        );
-      expect([run(1), run(26 * 60)]).toEqual([1, 0]);
-    });
-    fc.assert(property, { seed: 90, numRuns: 10 });
+  test('is recorded once, and an idle day of noise adds no log entry', async () => {
+    const property = fc.property(
+      fc.integer({ min: 1, max: 9000 }),
+      fc.iterator(fc.nat(1000), { minLength: Number.POSITIVE_INFINITY }),
+      (mib, noise) => {
+        const share = (): number => (noise.next().value as number) / 1000;
+        const idle = task();
+        const run = (minutes: number) =>
+          idle.run(
+            minutes,
+            () => mib * (1 + 0.04 * share()),
+            () => 0.03 * share(),
+          );
+        expect([run(1), run(26 * 60)]).toEqual([1, 0]);
+      },
+    );
+    await fc.assert(property, { seed: 90, numRuns: 10 });
   });
 
   test('rises at once for a peak, and its usual part only for what lasts', () => {

@@ -148,10 +148,10 @@ test('refuses a release that is too old or not uploaded, and keeps the files of 
   expect([...upgradeFiles.all(site.state).keys()]).toEqual([sha256(1), sha256(9)]);
 });
 
-test('whatever machines report, one at most has its turn, and none gets it after a failure', () => {
+test('whatever machines report, one at most has its turn, and none gets it after a failure', async () => {
   const states: MachineState[] = ['waiting', 'preparing', 'restarting', 'upgraded', 'skipped', 'failed'];
   const action = fc.tuple(fc.constantFrom(...NODES), fc.constantFrom(...states, 'alive', 'dead'), fc.boolean());
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { minLength: 20, maxLength: 60 }), (actions) => {
       const site = started();
       for (const [node, what, isStepping] of actions) {

@@ -49,9 +49,9 @@ function queue() {
   return { state, change, submit };
 }
 
-it('records one result, from the current attempt, whatever order reports arrive in', () => {
+it('records one result, from the current attempt, whatever order reports arrive in', async () => {
   const steps = fc.array(fc.tuple(fc.nat(5), fc.integer({ min: 1, max: 2 })), { minLength: 20 });
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (events) => {
       const { state, change, submit } = queue();
       const id = 'run';

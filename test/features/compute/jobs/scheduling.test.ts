@@ -131,7 +131,7 @@ test('pinned services are kept off the cores of jobs', () => {
   ).toEqual([[3], [2, 4], [1], undefined]);
 });
 
-test('no core or byte is promised twice, even by stale plans, and the index equals a rebuilt one', () => {
+test('no core or byte is promised twice, even by stale plans, and the index equals a rebuilt one', async () => {
   const step = fc.record({
     action: fc.constantFrom(
       'submit',
@@ -198,6 +198,6 @@ test('no core or byte is promised twice, even by stale plans, and the index equa
     expect(indexOf(restored)).toEqual(indexOf(state));
     expect(restored.tasks).toEqual(state.tasks);
   });
-  fc.assert(property, { seed: 1, numRuns: 40, endOnFailure: true });
+  await fc.assert(property, { seed: 1, numRuns: 40, endOnFailure: true });
   expect(mostTasks).toBeGreaterThan(5);
 });

@@ -54,7 +54,7 @@ function destroy(rng: Rng, areScattered: boolean): number {
 it(`${RESTORES} trees are restored to the last byte and attribute though all but one copy is destroyed`, async () => {
   let restored = 0;
   await fc.assert(
-    fc.asyncProperty(anyTree, fc.string(), fc.boolean(), async (entries, seed, areScattered) => {
+    fc.property(anyTree, fc.string(), fc.boolean(), async (entries, seed, areScattered) => {
       const [from, to] = ['from-', 'to-'].map((name) => mkdtempSync(join(machines.dir, name))) as [string, string];
       makeTree(from, entries);
       const part = { name: 'volume/data', path: from };

@@ -195,7 +195,7 @@ describe('a task whose history is off-site', () => {
     const frames = fc.array(
       fc.uint8Array({ maxLength: 80 }).chain((body) => fc.constantFrom(body, Uint8Array.of(0, ...body))),
     );
-    const isRefused = fc.asyncProperty(frames, async (bodies) => {
+    const isRefused = fc.property(frames, async (bodies) => {
       const source = Readable.from(bodies.map((body) => frame(body)));
       await expect(readLiveSnapshot({ source }, async () => {})).rejects.toBeInstanceOf(TaskOrgError);
     });

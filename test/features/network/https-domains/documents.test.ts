@@ -68,9 +68,9 @@ describe('the domains of a task', () => {
     expect(read('a.org/api', 'A.org:81/API')).toBe('domains[1]: a.org/api is given twice');
   });
 
-  it('accepts no name or path that means anything in a Caddyfile', () => {
+  it('accepts no name or path that means anything in a Caddyfile', async () => {
     const text = fc.string({ unit: fc.constantFrom(...'aZ0.-*/:_ {}"`#$\\\n,@%ü。<'), maxLength: 12 });
-    fc.assert(
+    await fc.assert(
       fc.property(text, text, (name, path) => {
         for (const domains of [read(name), read(`a${name}`), read(`a.org/${path}`), read({ name: 'a.org', path })])
           if (typeof domains !== 'string')

@@ -58,7 +58,7 @@ it('a closed stack admits only its own tasks and health checks, and an offline t
   expect(buildRules(sampleInput([sampleService(1, 1)])).chains.has('closed_forward')).toBe(false);
 });
 
-it.skipIf(lacks('lab', 'program:nft'))('an update leaves nftables as a full write would', () => {
+it.skipIf(lacks('lab', 'program:nft'))('an update leaves nftables as a full write would', async () => {
   const ruleset = fc
     .tuple(fc.array(fc.nat(3), { maxLength: 10 }), fc.constantFrom('routes', 'vxlan', 'wireguard'))
     .map(([counts, transport]) =>
@@ -76,7 +76,7 @@ it.skipIf(lacks('lab', 'program:nft'))('an update leaves nftables as a full writ
       resultOf(updateScript('t', undefined, b)),
     );
   });
-  fc.assert(property, { numRuns: 12, endOnFailure: true });
+  await fc.assert(property, { numRuns: 12, endOnFailure: true });
 });
 
 it('a lost replica changes only its own rules', () => {

@@ -185,7 +185,7 @@ it('a joiner inside the service range is told the address, the range and what to
   expect(joinerOverlap(undefined, { eth0 })).toBeUndefined();
 });
 
-it('whatever is reported, both ends and the forwarder agree, and its own tunnels are direct', () => {
+it('whatever is reported, both ends and the forwarder agree, and its own tunnels are direct', async () => {
   const names = ['a', 'b', 'c', 'd', 'e'];
   const name = fc.constantFrom(...names);
   const step = fc.tuple(
@@ -216,7 +216,7 @@ it('whatever is reported, both ends and the forwarder agree, and its own tunnels
         if (via) expect([tunnel(a, via)?.isRelayed, tunnel(a, via)?.via]).toEqual([false, undefined]);
       }
   });
-  fc.assert(property, { seed: 56, numRuns: 50 });
+  await fc.assert(property, { seed: 56, numRuns: 50 });
 });
 
 it('the port is 7500, and follows another TCP port within 7500 to 7899', () => {

@@ -70,7 +70,7 @@ it('restores any path of any tree into any other, as planned, and changes nothin
   const below = (path: string, top: string) => `${path}/`.startsWith(`${top}/`);
   let restored = 0;
   await fc.assert(
-    fc.asyncProperty(three, three, fc.nat(), fc.boolean(), async (older, newer, pick, deletes) => {
+    fc.property(three, three, fc.nat(), fc.boolean(), async (older, newer, pick, deletes) => {
       const [a, b] = [fresh(), fresh()];
       makeTree(a, older);
       makeTree(b, newer);

@@ -33,7 +33,7 @@ function sample(source: string): void {
 
 it('finds nothing in any tree or in its restored copy', async () => {
   await fc.assert(
-    fc.asyncProperty(anyTree, async (tree) => {
+    fc.property(anyTree, async (tree) => {
       const { source, copy, repair } = await restored((path) => makeTree(path, tree));
       for (const path of [source, copy]) expect(await repair({}, path)).toMatchObject({ repaired: [], mismatch: '' });
     }),

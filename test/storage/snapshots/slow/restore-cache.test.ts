@@ -143,7 +143,7 @@ describe('the first snapshot after a restore', () => {
 
   it('is what a first look at everything would be, for any tree and what is added to it', async () => {
     await fc.assert(
-      fc.asyncProperty(anyTree, anyTree, async (entries, added) => {
+      fc.property(anyTree, anyTree, async (entries, added) => {
         const source = mkdtempSync(join(dir, 'source-'));
         makeTree(source, entries);
         const { root, target } = await restored(source);
@@ -156,7 +156,7 @@ describe('the first snapshot after a restore', () => {
         await trees.restore((await capture(again.target, root)).root, parts(copy), never);
         expect(describeTree(copy)).toEqual(describeTree(again.target));
       }),
-      { numRuns: lacks('soak') ? 10 : 25, interruptAfterTimeLimit: 60_000, markInterruptAsFailure: false },
+      { numRuns: lacks('soak') ? 10 : 25, plugins: [fc.interruptAfterTimeLimit(60_000)] },
     );
   });
 });

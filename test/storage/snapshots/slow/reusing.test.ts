@@ -55,7 +55,7 @@ async function restoreBeside(root: ChunkId, former: string, is: ChunkId): Promis
 describe('a restore beside an earlier snapshot', () => {
   it('is as exact as any, whatever the two trees have in common', async () => {
     await fc.assert(
-      fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (before, added, share) => {
+      fc.property(anyTree, anyTree, fc.nat(100), async (before, added, share) => {
         const source = mkdtempSync(join(dir, 'source-'));
         makeTree(source, before);
         const { root, former } = await restored(source);
@@ -66,7 +66,7 @@ describe('a restore beside an earlier snapshot', () => {
         const is = await trees.capture({ set: next, parts, previous: null }, never);
         expect(describeTree(await restoreBeside(root, former, is.root))).toEqual(describeTree(next));
       }),
-      { numRuns: lacks('soak') ? 10 : 25, interruptAfterTimeLimit: 60_000, markInterruptAsFailure: false },
+      { numRuns: lacks('soak') ? 10 : 25, plugins: [fc.interruptAfterTimeLimit(60_000)] },
     );
   });
 

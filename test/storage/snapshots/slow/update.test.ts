@@ -35,7 +35,7 @@ function sample(source: string): void {
 
 it('turns any tree into any other', async () => {
   await fc.assert(
-    fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (before, added, share) => {
+    fc.property(anyTree, anyTree, fc.nat(100), async (before, added, share) => {
       const { copy, update } = await restored((source) => makeTree(source, before));
       const next = fs.mkdtempSync(join(dir, 'source-'));
       makeTree(next, [...before.filter((_, i) => (i * 37) % 100 < share), ...added.slice(0, 10)]);

@@ -3,6 +3,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { expectOk } from '#services/api/context.ts';
 import { bytesOf, route, type Routes } from '#services/api/openapi.ts';
 import { TAR_TYPE, whileWaited, withBody } from '#services/api/streaming.ts';
+import { freeAnySize } from '#storage/chunks/free.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { recordUpload } from '../core/uploads.ts';
 import { Uploaded } from '../schemas.ts';
@@ -30,7 +31,7 @@ export const createUpload =
 async function* freedAfterUse(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   for await (const piece of body) {
     yield piece;
-    if (piece.length === piece.buffer.byteLength) (piece.buffer as ArrayBuffer).transfer(0);
+    if (piece.length === piece.buffer.byteLength) freeAnySize(piece);
   }
 }
 

@@ -227,7 +227,7 @@ os.chown('.', 999, 998)`;
     expect([read(), read(), read()]).toEqual([4, 4, 0]);
   });
 
-  it('serves nothing outside its tree, and takes no name that leads out of the target', () => {
+  it('serves nothing outside its tree, and takes no name that leads out of the target', async () => {
     run(`echo mine >../secret; ln -s ${dir} out; touch file`);
     const server = new SourceServer(source, 0);
     const list = (...path: string[]) => decodeCbor(server.answer(encodeCbor({ ask: 'list', path, from: 0 })), MIB);
@@ -246,7 +246,7 @@ os.chown('.', 999, 998)`;
       expect(() => server.answer(bytes)).toThrow(expect.objectContaining({ code: 'invalid_input' }));
       expect(() => remoteSource(() => bytes, false)).toThrow(/description of a file|ESTALE/);
     });
-    fc.assert(property, { numRuns: 100, seed: 1 });
+    await fc.assert(property, { numRuns: 100, seed: 1 });
   });
 
   it('follows new holes', () => {
@@ -384,38 +384,41 @@ os.chown('.', 999, 998)`;
   /** A change is made after that many steps of the pass, or else after the pass. */
   const anyPass = fc.array(fc.tuple(fc.nat(30), anyChange), { minLength: 3, maxLength: 10 });
 
-  it.each(['this', 'another'])('ends equal after any changes on %s machine during and between passes', (machine) => {
-    isRemote = machine === 'another';
-    const apply = ([kind, path, other, n]: [string, string, string, number]): void => {
-      try {
-        CHANGES[kind]?.(at(path), at(other), n);
-      } catch (error) {
-        if (!hasErrno(error, 'ENOENT', 'EEXIST', 'EISDIR', 'ENOTDIR', 'ENOTEMPTY', 'EINVAL', 'EPERM')) throw error;
-      }
-    };
-    const property = fc.property(fc.array(anyPass, { minLength: 1, maxLength: 2 }), (passes) => {
-      for (const top of [source, target]) fs.rmSync(top, { recursive: true, force: true });
-      for (const name of ['a', 'b']) fs.mkdirSync(at(name), { recursive: true });
-      for (const [n, name] of ['a/a', 'b/a', 'b/b'].entries()) apply(['write', name, '', n + 1]);
-      fs.linkSync(at('a/a'), at('c'));
-      const equal = new Map<number, string>();
-      for (const changes of passes) {
-        let step = 0;
-        const onStep = (): void => {
-          const due = changes.filter(([when]) => when === step);
-          if (due.length > 0) untilNextTick();
-          for (const [, change] of due) apply(change);
-          step++;
-        };
-        untilNextTick();
-        onePass('ahead', { equal, onStep });
-        untilNextTick();
-        for (const [when, change] of changes) if (when >= step) apply(change);
-      }
-      onePass('last', { equal });
-      expectEqualTrees();
-      onePass('verify', { equal });
-    });
-    fc.assert(property, { numRuns: 40 });
-  });
+  it.each(['this', 'another'])(
+    'ends equal after any changes on %s machine during and between passes',
+    async (machine) => {
+      isRemote = machine === 'another';
+      const apply = ([kind, path, other, n]: [string, string, string, number]): void => {
+        try {
+          CHANGES[kind]?.(at(path), at(other), n);
+        } catch (error) {
+          if (!hasErrno(error, 'ENOENT', 'EEXIST', 'EISDIR', 'ENOTDIR', 'ENOTEMPTY', 'EINVAL', 'EPERM')) throw error;
+        }
+      };
+      const property = fc.property(fc.array(anyPass, { minLength: 1, maxLength: 2 }), (passes) => {
+        for (const top of [source, target]) fs.rmSync(top, { recursive: true, force: true });
+        for (const name of ['a', 'b']) fs.mkdirSync(at(name), { recursive: true });
+        for (const [n, name] of ['a/a', 'b/a', 'b/b'].entries()) apply(['write', name, '', n + 1]);
+        fs.linkSync(at('a/a'), at('c'));
+        const equal = new Map<number, string>();
+        for (const changes of passes) {
+          let step = 0;
+          const onStep = (): void => {
+            const due = changes.filter(([when]) => when === step);
+            if (due.length > 0) untilNextTick();
+            for (const [, change] of due) apply(change);
+            step++;
+          };
+          untilNextTick();
+          onePass('ahead', { equal, onStep });
+          untilNextTick();
+          for (const [when, change] of changes) if (when >= step) apply(change);
+        }
+        onePass('last', { equal });
+        expectEqualTrees();
+        onePass('verify', { equal });
+      });
+      await fc.assert(property, { numRuns: 40 });
+    },
+  );
 });
