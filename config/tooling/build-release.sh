@@ -6,39 +6,46 @@ RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829 0.5.0=d39e64
 root=$(cd "$(dirname "$0")/../.." && pwd)
 only=${2:-}
 
-# True if this checkout has installed every package of the release's lockfile, in the same version.
+# True if the given checkout has installed every package of the release's lockfile, in the same version.
 has_packages() {
-  [ -e "$root/node_modules/esbuild" ] && node -e '
+  [ -e "$1/node_modules/esbuild" ] && node -e '
     const [theirs, ours] = process.argv.slice(1).map((dir) => require(`${dir}/package-lock.json`).packages);
     const isSame = ([path, { version }]) => path === "" || ours[path]?.version === version;
-    process.exitCode = Object.entries(theirs).every(isSame) ? 0 : 1;' "$PWD" "$root"
+    process.exitCode = Object.entries(theirs).every(isSame) ? 0 : 1;' "$PWD" "$1"
 }
 
 # True if the programs of the release in this directory are to be built.
 is_wanted() { [[ -z $only || $1 == */"$only" ]]; }
 
+# Takes the packages from the checkout `donor` if they fit.
 build() {
-  local dir=$1 commit=$2
+  local dir=$1 commit=$2 donor=$3
   [ -e "$dir/dist/agent.js" ] && return
   mkdir -p "$dir"
   git -C "$root" archive "$commit" | tar -x -C "$dir"
   cd "$dir"
+  # The tests run these on Node 26, whose buffer pool is 64 bytes larger than Buffer.poolSize. Releases up to 0.8.0 would try to free it.
+  find src -name free.ts -exec sed -i 's/byteLength > Buffer.poolSize/& + 64/' {} +
   rm -rf node_modules
-  if ! has_packages; then
+  if ! has_packages "$donor"; then
     npm ci --ignore-scripts --prefer-offline --no-audit --no-fund
   elif is_wanted "$dir"; then
     mkdir node_modules
     # Hard links cannot cross file systems.
-    cp -al "$root"/node_modules/* node_modules 2>/dev/null || cp -a "$root"/node_modules/* node_modules
+    cp -al "$donor"/node_modules/* node_modules 2>/dev/null || cp -a "$donor"/node_modules/* node_modules
   else
-    ln -s "$root/node_modules" node_modules
+    ln -s "$donor/node_modules" node_modules
   fi
   if is_wanted "$dir"; then node config/tooling/build.mjs; fi
 }
 
+newest=${RELEASES[-1]}
+newest_dir=$(realpath -m "$1/${newest%=*}")
+(build "$newest_dir" "${newest#*=}" "$root")
+
 builds=()
-for release in "${RELEASES[@]}"; do
-  build "$1/${release%=*}" "${release#*=}" &
+for release in "${RELEASES[@]::${#RELEASES[@]}-1}"; do
+  build "$1/${release%=*}" "${release#*=}" "$newest_dir" &
   builds+=($!)
 done
 failed=0

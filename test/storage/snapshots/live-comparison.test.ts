@@ -37,7 +37,7 @@ async function backUp(source: string) {
 
 it('compares every entry of any tree, and finds no difference', async () => {
   const volume = volumeWith({});
-  for (const [i, entries] of (await fc.sample(anyTree, 8)).entries()) {
+  for (const [i, entries] of (await fc.sample(anyTree, { numRuns: 8 })).entries()) {
     mkdirSync(join(volume, `${i}`));
     makeTree(join(volume, `${i}`), entries);
   }
