@@ -56,7 +56,9 @@ class Report {
     return [...this.#results.values()];
   }
 
+  /** The first failure of a machine is final. */
   set(machine: Machine, result: HostResult['result'], detail = ''): void {
+    if (this.#results.get(machine)?.result === 'failed') return;
     this.#results.set(machine, { host: machine.label, result, detail });
   }
 
@@ -85,7 +87,7 @@ async function untilReady(machine: Machine, timeoutMs: number, everyMember = fal
   }
 }
 
-/** Asks once for all hosts. Returns those that did not fail; lacking a package is no failure. */
+/** Asks once for all hosts. Returns those that answered, even if installing failed: they may be members. Lacking a package is no failure. */
 async function offerPackages(machines: readonly Machine[], report: Report, offer: PackageOffer): Promise<Machine[]> {
   const missing = new Map<Machine, MissingPackages>();
   const probed = await report.each(machines, async (machine) => missing.set(machine, await machine.missingPackages()));
@@ -102,19 +104,20 @@ async function offerPackages(machines: readonly Machine[], report: Report, offer
     }
   }
   if (lines.length === 0 || !(await offer.consent(lines))) return probed;
-  return await report.each(probed, async (machine) => {
+  await report.each(probed, async (machine) => {
     const script = scripts.get(machine);
     if (script !== undefined) await machine.installPackages(script);
   });
+  return probed;
 }
 
 export async function up(machines: readonly Machine[], timeoutMs: number, offer?: PackageOffer): Promise<HostResult[]> {
   const report = new Report(machines, 'there is no working cluster to join, and only the first host creates one');
   const known = new Map<Machine, ServiceStatus>();
   // Packages come first: Node needs one of them, and the first machine's programs decide the cluster's network transport.
-  const equipped = offer ? await offerPackages(machines, report, offer) : machines;
+  const probed = offer ? await offerPackages(machines, report, offer) : machines;
   // Existing members start before the others, since none of them has a majority alone.
-  const reachable = await report.each(equipped, async (machine) => {
+  const reachable = await report.each(probed, async (machine) => {
     await machine.ship();
     const status = await machine.status();
     if (!status.initialized) return;
