@@ -11,6 +11,7 @@ import {
   oneOffCore,
   stackSecretsCore,
 } from './applications/compose/core.ts';
+import { containerFilesCore } from './data/container-files/core.ts';
 import { containerToolsCore } from './applications/container-tools/core.ts';
 import { domainsCore } from './network/https-domains/core.ts';
 import { gitCore } from './applications/git/core.ts';
@@ -71,4 +72,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   trashCore,
   deletedHoldersCore,
   stackCopiesCore,
+  containerFilesCore,
 ];

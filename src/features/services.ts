@@ -13,6 +13,7 @@ import { createStackUpdateService } from './applications/stack-updates/service.t
 import { createCopyDataService, createStackCopyService, withCopyRoot } from './applications/stack-copies/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './compute/strategies/service.ts';
 import type { FeatureContext } from './context.ts';
+import { createContainerFilesService } from './data/container-files/service.ts';
 import { createDiskSpaceService } from './data/disk-space/service.ts';
 import { createDomainService, publishedPageOf } from './network/https-domains/service.ts';
 import { createExportService } from './data/export/service.ts';
@@ -113,6 +114,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     { dataOwnersOf, isStackData, movedVolumes },
     withDataRoot,
   );
+  const containerFiles = createContainerFilesService(ctx, blobs);
   const network = await createNetworkService(ctx);
   const outages = createOutageService(ctx, network.isRouted);
   const logs = createLogService(ctx);
@@ -135,6 +137,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     outages,
     outages.timed('image', images, ({ runtime }) => runtime === 'docker'),
     blobs,
+    // Before the hooks that write into a new container, because it replaces the container's files.
+    containerFiles,
     backup,
     replication,
     createContainerToolService(ctx, { betweenBackups: backup.betweenBackups, flush: replication.flush }),
@@ -182,7 +186,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createStrategyService(ctx),
     createOneOffService(ctx, projectVolumes.transfers),
     createPeerUpgradeService(ctx, blobs),
-    createAdoptService({ ...ctx, budget: backup.budget }, replication, blobs, images, projectVolumes),
+    createAdoptService({ ...ctx, budget: backup.budget }, replication, blobs, images, projectVolumes, containerFiles),
     createRebootService(ctx, {
       isSaved: backup.isSaved,
       copyImage: ({ image, on }, signal) => images.operations.bring(image, on, () => {}, signal),
@@ -190,6 +194,6 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     // Last, so that no other hook sees decrypted values.
     secrets,
   ];
-  const dataHooks = outages.timedData(projectVolumes.dataHooks);
+  const dataHooks = outages.timedData(containerFiles.withSaving(projectVolumes.dataHooks));
   return { images, hostAccess, backup, replication, dataHooks, logs: logs.kept, all };
 }

@@ -24,15 +24,21 @@ const FOLDERS: Readonly<Record<string, readonly string[]>> = {
 };
 const MARKERS = new Set(Object.values(FOLDERS).flat());
 const SQLITE = 'SQLite';
+/** The suffix of the directory that has the journal of a database which is mounted as one file. Backups contain it. */
+export const JOURNAL_DIRECTORY = '-task-org';
+/** The name under which it is mounted in that directory. */
+export const LINKED_DATABASE = 'database';
 /** In the order of their bytes. */
-const SIDE_FILES = ['-journal', '-shm', '-wal'];
+const SIDE_FILES = ['-journal', '-shm', JOURNAL_DIRECTORY, '-wal'];
 /** Windows leaves a Thumbs.db in folders of photos. */
 const SQLITE_NAME = /(?<!\/Thumbs)\.(db|sqlite3?)$/;
 
+export const hasSqliteName = (path: string): boolean => SQLITE_NAME.test(path);
+
 const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
 const markerOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1).replace(/^(MANIFEST-)\d+$/, '$1');
-const mainFileOf = (path: string): string => path.replace(/(?<=[^/])-(journal|shm|wal)$/, '');
-const sqliteFiles = (main: string): string[] => [main, ...SIDE_FILES.map((suffix) => main + suffix)];
+const mainFileOf = (path: string): string => path.replace(/(?<=[^/])-(journal|shm|task-org|wal)$/, '');
+export const sqliteFiles = (main: string): string[] => [main, ...SIDE_FILES.map((suffix) => main + suffix)];
 
 /** Every path that is or may become a part of the database. */
 export const membersOf = ({ engine, path }: FoundDatabase): string[] =>
@@ -61,7 +67,7 @@ export function databasesAmong(entries: ReadonlyMap<string, boolean>): FoundData
     for (const [engine, names] of Object.entries(FOLDERS))
       if (names.every((name) => markers.has(`${folder}/${name}`)))
         found.set(folder, { engine, path: folder, files: [folder] });
-    const files = sqliteFiles(main).filter((one) => entries.get(one) === false);
+    const files = sqliteFiles(main).filter((one) => entries.get(one) === (one === main + JOURNAL_DIRECTORY));
     if (files.length > 0 && (SQLITE_NAME.test(main) || (files[0] === main && files.length > 1)))
       found.set(main, { engine: SQLITE, path: main, files });
   }

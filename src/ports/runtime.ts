@@ -4,6 +4,7 @@ import type { DataPart } from '#model/backups.ts';
 import type { KillTarget } from '#model/boot-protocol.ts';
 import type { Volume } from '#model/image-volumes.ts';
 import type { ContainerAccess } from './container-access.ts';
+import type { ContainerLayers } from './container-layers.ts';
 import type { OutputReader, OutputStart } from './output-reader.ts';
 
 /** Runs replicas as containers or processes. Every adapter passes test/contract/runtime-contract.ts. */
@@ -33,6 +34,8 @@ export interface Runtime {
    * starts with them. What is kept is not listed. Removes what `keeps` no longer wants: call it again when its answers change.
    */
   keepStopped?(keeps: (replica: ReplicaName) => boolean): Promise<void>;
+  /** Absent where replicas are not containers. */
+  readonly layers?: ContainerLayers;
   /** Sends a signal, such as SIGHUP, to the replica's first process. */
   signal?(replicaId: ReplicaId, name: string, signal: AbortSignal): Promise<void>;
   /** Every replica of this cluster on this machine, running or exited. */

@@ -112,7 +112,7 @@ describe.skipIf(lacks('lab'))('images and containers that would pile up', { time
 
   it('tells branch containers with files from those without, and leaves their volumes', async () => {
     const labels = ['--label', `${LABEL.cluster}=c`, '--label', `${LABEL.node}=n`];
-    const common = ['--network', 'none', '-v', 'kept:/var/app/data', ...labels, BUSYBOX_IMAGE, 'touch'];
+    const common = ['--network', 'none', '-v', 'kept:/var/app/data', ...labels, BUSYBOX_IMAGE, 'cp', '/bin/sh'];
     await docker(2, 'run', '--name', 'taskorg-branch-a', ...common, '/var/app/data/file');
     await docker(2, 'run', '--name', 'taskorg-branch-b', ...common, '/var/app/file');
     await docker(2, 'run', '--name', 'taskorg-replica', ...common, '/file');
@@ -120,9 +120,9 @@ describe.skipIf(lacks('lab'))('images and containers that would pile up', { time
     const containers = branchContainers(new EngineApi(lab.socketPath(2)), owner);
     const signal = AbortSignal.timeout(WAIT_MS);
     const found = await containers.list(signal);
-    expect(found.map(({ name, hasFiles }) => `${name} ${hasFiles}`).sort()).toEqual([
-      'taskorg-branch-a false',
-      'taskorg-branch-b true',
+    expect(found.map(({ name, dataPaths }) => `${name}:${dataPaths}`).sort()).toEqual([
+      'taskorg-branch-a:',
+      'taskorg-branch-b:/var/app',
     ]);
     for (const { id } of found) await containers.remove(id, signal);
     expect(await containers.list(signal)).toEqual([]);

@@ -119,11 +119,10 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
       // Host 2 cannot reach the registry.
       await until('a second machine has it', WAIT_MS, async () => (await pinnedOn(2)) !== '');
       await cli(['stop', 'shop']);
-      await until(
-        'it is gone',
-        WAIT_MS,
-        async () => (await docker(1, 'ps', '-aqf', 'name=taskorg-shop')).trim() === '',
-      );
+      await until('it is gone', WAIT_MS, async () => {
+        await docker(1, 'container', 'prune', '-f');
+        return (await docker(1, 'ps', '-aqf', 'name=taskorg-shop')).trim() === '';
+      });
       for (const host of [1, 2]) await docker(host, 'rmi', '-f', await pinnedOn(host));
       await publish('shop', 'two');
       await cli(['start', 'shop']);

@@ -125,7 +125,8 @@ describe.skipIf(lacks('lab', 'volumes'))('Docker volumes in a replicated volume'
   it('loses nothing to docker volume prune and docker volume rm', async () => {
     const host = await hostOf('solo');
     await taskOrg('stop solo');
-    await expect.poll(() => shell(host, 'docker ps -aq'), { timeout: WAIT_MS }).toBe('');
+    const pruned = 'docker container prune -f >/dev/null; docker ps -aq';
+    await expect.poll(() => shell(host, pruned), { timeout: WAIT_MS }).toBe('');
     expect(await shell(host, 'docker volume ls -q')).toContain('shared');
     await shell(host, 'docker volume prune -f; docker volume ls -q | xargs -r docker volume rm');
     await taskOrg('start solo');

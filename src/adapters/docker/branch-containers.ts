@@ -1,14 +1,14 @@
-import type Docker from 'dockerode';
 import { type ContainerSummary, isBranch, type Owner, ownLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
+import { examineOwnFiles } from './own-files.ts';
 
 export interface BranchContainer {
   readonly id: string;
   readonly name: string;
   readonly stoppedAt: number;
-  /** It changed files outside its volumes. */
-  readonly hasFiles: boolean;
+  /** The places outside its volumes where it has files that look like data. */
+  readonly dataPaths: readonly string[];
 }
 
 export interface BranchContainers {
@@ -18,16 +18,10 @@ export interface BranchContainers {
   remove(id: string, signal: AbortSignal): Promise<void>;
 }
 
-/** Without changes the engine answers `null`, which the client library passes on as bytes. */
-export async function changesOf(container: Docker.Container): Promise<{ Path: string; Kind: number }[]> {
-  const answer: unknown = await container.changes();
-  return Array.isArray(answer) ? answer : [];
-}
-
-/** The containers of this peer's replicas that lost against another replica of their slot. */
+/** The containers of this peer's replicas whose slot has gone on without their files. */
 export function branchContainers(api: EngineApi, owner: Owner): BranchContainers {
-  /** By id and time of the stop: comparing a container with its image is slow. */
-  let compared = new Map<string, boolean>();
+  /** By id and time of the stop: a stopped container does not change. */
+  let examined = new Map<string, readonly string[]>();
   return {
     list: async (signal) => {
       const docker = dockerClient(api, { signal });
@@ -36,21 +30,12 @@ export function branchContainers(api: EngineApi, owner: Owner): BranchContainers
       const all = (await docker.listContainers({ all: true, filters })) as readonly ContainerSummary[];
       const found: BranchContainer[] = [];
       for (const { Id: id } of all.filter(isBranch)) {
-        const container = docker.getContainer(id);
-        const { Name, State, Mounts } = await container.inspect();
+        const { Name, State } = await docker.getContainer(id).inspect();
         const stoppedAt = Date.parse(State.FinishedAt);
-        const isMountPoint = (path: string) =>
-          Mounts.some(({ Destination }) => `${Destination}/`.startsWith(`${path}/`));
-        const hasFiles =
-          compared.get(`${id} ${stoppedAt}`) ??
-          (await changesOf(container).then(
-            (changes) => changes.some(({ Path }) => !isMountPoint(Path)),
-            () => true,
-          ));
-        compared.set(`${id} ${stoppedAt}`, hasFiles);
-        found.push({ id, name: Name.slice(1), stoppedAt, hasFiles });
+        const dataPaths = examined.get(`${id} ${stoppedAt}`) ?? (await examineOwnFiles(api, id, signal)).dataPaths;
+        found.push({ id, name: Name.slice(1), stoppedAt, dataPaths });
       }
-      compared = new Map(found.map(({ id, stoppedAt, hasFiles }) => [`${id} ${stoppedAt}`, hasFiles]));
+      examined = new Map(found.map(({ id, stoppedAt, dataPaths }) => [`${id} ${stoppedAt}`, dataPaths]));
       return found;
     },
     remove: async (id, signal) => {

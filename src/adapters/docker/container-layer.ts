@@ -184,8 +184,7 @@ export async function takeLayerBack(api: EngineApi, id: string): Promise<boolean
  * begins with a new layer, as containers do. Another one of the same name is an accident.
  */
 async function expectItsImage(api: EngineApi, id: string, { spec }: DesiredReplica, dir: string): Promise<void> {
-  const layers = (await completeInspection(api, await inspectImage(api, id, NEVER)))?.RootFS?.Layers ?? [];
-  const now = { image: spec.image, layers: hash('sha256', layers.join('\n')) };
+  const now = { image: spec.image, layers: await layersDigestOf(api, id) };
   const file = join(dir, 'image', 'image.json');
   const was = readImage(await wordsIn(file));
   if (was?.layers === now.layers && was.image === now.image) return;
@@ -206,6 +205,12 @@ async function expectItsImage(api: EngineApi, id: string, { spec }: DesiredRepli
   }
   await rm(file, { force: true });
   await writeFile(file, `${JSON.stringify(now)}\n`, { flag: 'wx', flush: true });
+}
+
+/** Identifies an image's files. It is the same in every engine. */
+export async function layersDigestOf(api: EngineApi, imageId: string): Promise<string> {
+  const layers = (await completeInspection(api, await inspectImage(api, imageId, NEVER)))?.RootFS?.Layers ?? [];
+  return hash('sha256', layers.join('\n'));
 }
 
 function readImage(words: string | undefined): Static<typeof LayerOf> | undefined {

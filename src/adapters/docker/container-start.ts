@@ -20,11 +20,13 @@ import {
   type Owner,
   ownLabels,
 } from './container-spec.ts';
+import { createDatabaseLinks } from './database-links.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError, ignoreMissing } from './engine-api.ts';
+import { isEngineOutage } from './engine-outage.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
-import { resolveMounts, withSelinuxLabels } from './shared-mounts.ts';
+import { type ResolvedMounts, resolveMounts, withSelinuxLabels } from './shared-mounts.ts';
 import { withSubPathsMounted } from './sub-path-mounts.ts';
 import { coresToPin } from '#model/reservations.ts';
 import { withContainerOptions } from './container-options.ts';
@@ -52,7 +54,7 @@ interface Created {
   readonly running?: ObservedReplica;
   /** For example, about a limit that the kernel cannot enforce. */
   readonly warning?: string;
-  readonly subPathLinks?: string | undefined;
+  readonly mounts?: ResolvedMounts | undefined;
 }
 
 interface Inspection {
@@ -97,9 +99,10 @@ export async function startContainer(
     state.containers.set(replicaId, { id, target });
     await register(target);
     signal.throwIfAborted();
-    const { note } = await withSubPathsMounted(made.subPathLinks, () => {
+    const { note } = await withSubPathsMounted(made.mounts?.subPathLinks, async () => {
+      await createDatabaseLinks(api, id, made.mounts?.databases ?? []);
       signal.throwIfAborted();
-      return begin(api, id, beginning);
+      return await begin(api, id, beginning);
     });
     signal.throwIfAborted();
     const observed = await learn(deps, replica, id, register);
@@ -113,8 +116,15 @@ export async function startContainer(
     state.stopSignals.delete(id);
     state.ended.delete(id);
     engine.pins.release(replicaId);
+    // After an outage the container is removed, not kept.
+    if (isEngineOutage(error))
+      await deps.inheritance
+        ?.undo()
+        .catch((cause: unknown) => deps.log.error({ copyId: replicaId, error: String(cause) }, 'its files were lost'));
     await deps.remove(id, error);
     throw error;
+  } finally {
+    deps.inheritance?.finish();
   }
 }
 
@@ -126,7 +136,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   // A sandbox does not know which cores the machine's replicas are pinned to, so it uses a share of all cores.
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
-  let subPathLinks: string | undefined;
+  let mounts: ResolvedMounts | undefined;
   const create = async (): Promise<Created> => {
     const asked = withContainerOptions(body, replica.spec, replica.joined);
     const complete = await withImageHealth(
@@ -140,12 +150,12 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
       query: { name },
       body: deps.inheritance?.withHostname(complete) ?? complete,
     });
-    if (!Warnings?.length) return { id: Id, subPathLinks };
+    if (!Warnings?.length) return { id: Id, mounts };
     deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
-    return { id: Id, subPathLinks, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
+    return { id: Id, mounts, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
-    subPathLinks = await resolveMounts(api, owner, replica, body, deps.imageMounts, engine.rootDir);
+    mounts = await resolveMounts(api, owner, replica, body, deps.imageMounts, engine.rootDir);
     return await create();
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {

@@ -7,6 +7,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { ClusterId, NodeId } from '#model/ids.ts';
 import type { PauseArbiter } from '#ports/boot.ts';
 import type { ContainerAccess } from '#ports/container-access.ts';
+import type { ContainerLayers } from '#ports/container-layers.ts';
 import type { Log } from '#ports/log.ts';
 import type { OutputReader, OutputStart } from '#ports/output-reader.ts';
 import type {
@@ -28,6 +29,7 @@ import { withOneOffs } from './one-off-runtime.ts';
 import { containerAccess } from './container-access.ts';
 import { execInContainer } from './container-exec.ts';
 import { layerParts, saveMemoryOf } from './container-layer.ts';
+import { containerLayers } from './container-layers.ts';
 import { asTold, learnStarts, ownContainers } from './container-listing.ts';
 import { containerLogs } from './container-logs.ts';
 import { openContainerOutput } from './container-output.ts';
@@ -81,6 +83,7 @@ export function createDockerRuntime(options: DockerRuntimeOptions, deps: DockerR
 
 class DockerRuntime implements Runtime {
   readonly kind = 'docker';
+  readonly layers: ContainerLayers;
   readonly #o: DockerRuntimeOptions;
   readonly #api: EngineApi;
   readonly #state: ContainerRuntimeState = {
@@ -111,6 +114,7 @@ class DockerRuntime implements Runtime {
     this.#imageVolumes = new ImageVolumes(api, options);
     this.#stopped = new StoppedContainers(api);
     this.#removals = new ContainerRemovals(api, this.#closing.signal, this.#stopped);
+    this.layers = containerLayers({ api, state: this.#state, stopped: this.#stopped, removals: this.#removals });
     this.#starting = new PendingStarts({
       api,
       engine: (signal) => this.#opened(signal),

@@ -1,20 +1,25 @@
 import { hash } from 'node:crypto';
+import { dirname } from 'node:path';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
 import { replicatedDirectory, volumeDirectory } from './container-data.ts';
 import { type ImageMount, type Owner, volumeLabels, volumeName } from './container-spec.ts';
+import { type DatabaseLink, planDatabaseLink } from './database-links.ts';
 import type { EngineApi } from './engine-api.ts';
 import type { ContainerBody } from './image-health.ts';
 import { linkSubPaths } from './sub-path-mounts.ts';
 
 const ENGINE_TIMEOUT_MS = 30_000;
 
-/**
- * Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes.
- * Returns the directory for `withSubPathsMounted`.
- */
+export interface ResolvedMounts {
+  /** The directory for `withSubPathsMounted`. */
+  readonly subPathLinks: string | undefined;
+  readonly databases: readonly DatabaseLink[];
+}
+
+/** Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes. */
 export async function resolveMounts(
   api: EngineApi,
   owner: Owner,
@@ -22,19 +27,30 @@ export async function resolveMounts(
   body: object,
   imageMounts: readonly ImageMount[],
   engineDir: string,
-): Promise<string | undefined> {
+): Promise<ResolvedMounts> {
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
   const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined, seed: undefined }));
   const replaceable: { Source: string }[] = [];
-  for (const { name, path, readOnly, subPath, seed } of [...replica.spec.volumes, ...adopted]) {
+  const databases: DatabaseLink[] = [];
+  const volumes = [...replica.spec.volumes, ...adopted];
+  const paths = volumes.map(({ path }) => path);
+  for (const { name, path, readOnly, subPath, seed } of volumes) {
     const inGroup = replica.sharedVolumes?.get(name) ?? imageMounts.find((mount) => mount.path === path)?.directory;
     const shared = inGroup ?? (await replicatedDirectory(replica, name));
     const at = Mounts.findIndex((mount) => mount.Target === path);
     const plain = Mounts[at];
     if (subPath !== undefined) {
       const dir = shared ?? (await volumeDirectory(api, owner, replica, name, AbortSignal.timeout(ENGINE_TIMEOUT_MS)));
-      const bind = { Type: 'bind', Source: await resolveSubPath(dir, subPath), Target: path, ReadOnly: readOnly };
+      const link = readOnly ? undefined : await planDatabaseLink(replica.spec, { path, subPath, volume: dir }, paths);
+      const Target = link?.target ?? path;
+      const bind = { Type: 'bind', Source: await resolveSubPath(dir, subPath), Target, ReadOnly: readOnly };
       Mounts[at] = bind;
+      if (link !== undefined) {
+        const journals = { ...bind, Source: link.journals, Target: dirname(Target) };
+        Mounts.push(journals);
+        replaceable.push(journals);
+        databases.push(link);
+      }
       // No container can write to the directory above the top of a relative bind.
       if (seed === undefined || subPath !== SEED_CONTENT) replaceable.push(bind);
       // `docker volume prune` removes a volume that is only reached through a bind.
@@ -52,11 +68,11 @@ export async function resolveMounts(
   if (links !== undefined) for (const [i, bind] of replaceable.entries()) bind.Source = `${links}/${i}`;
   // Once a container that owns a group is no longer replicated, this is an engine volume, which `docker volume prune` would remove.
   const { spec, memberRoot } = replica;
-  if (spec.group === undefined || imageMounts.length === 0) return links;
+  if (spec.group === undefined || imageMounts.length === 0) return { subPathLinks: links, databases };
   const Source = volumeName(owner, { ...replica, slot: 0, spec: { ...spec, name: spec.group } }, MEMBER_VOLUMES);
   if (memberRoot?.includes(`/${Source}/`))
     Mounts.push({ Type: 'volume', Source, Target: '/dev/.task-org-members', ReadOnly: true });
-  return links;
+  return { subPathLinks: links, databases };
 }
 
 /**

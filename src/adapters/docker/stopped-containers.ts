@@ -1,11 +1,12 @@
-import { parseReplicaId } from '#core/reconcile/replica-id.ts';
+import { formatReplicaId, parseReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaName } from '#model/generation.ts';
 import type { ReplicaId } from '#core/reconcile/types.ts';
 import { BOOT_LIMITS } from '#model/boot-protocol.ts';
+import type { KeptContainer } from '#ports/container-layers.ts';
 import { passSignal, untilStopped } from './container-end.ts';
-import { type ContainerSummary, isRunning, readLabels } from './container-spec.ts';
+import { branchName, type ContainerSummary, isRunning, readLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
-import { CALL_TIMEOUT_MS, type EngineApi, EngineError } from './engine-api.ts';
+import { CALL_TIMEOUT_MS, type EngineApi, EngineError, ignoreMissing } from './engine-api.ts';
 import { RecentIds } from './waiting.ts';
 
 // A stopped container that is kept for its files and logs is renamed. It is then no replica: it is not listed, and nothing starts
@@ -73,9 +74,25 @@ export class StoppedContainers {
     return false;
   }
 
+  /** Leaves a kept container in the engine for good, under a name that marks it as a branch. */
+  async makeBranch(id: string): Promise<void> {
+    const entry = this.#entries.get(id);
+    if (entry === undefined) return;
+    const name = branchName(formatReplicaId(entry.replica), id);
+    await dockerClient(this.#api).getContainer(id).rename({ name }).catch(ignoreMissing);
+    this.unregister(id);
+  }
+
   /** Ids of the stopped containers that are no longer wanted. */
   unwanted(): string[] {
     return [...this.#entries].flatMap(([id, { replica, isStopped }]) => (isStopped && !this.keeps(replica) ? id : []));
+  }
+
+  /** Those that are kept, or will be once the engine has renamed them. */
+  ended(): KeptContainer[] {
+    return [...this.#entries].flatMap(([id, { replica, isStopped, stopping }]) =>
+      isStopped || stopping !== undefined ? { id, replica } : [],
+    );
   }
 
   /** The container that is kept for this replica's slot. */

@@ -183,6 +183,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
         taskId: task.id,
         desired,
         restart,
+        ...(restart && { keepFiles: true }),
         ...(pins && { repin: { image: task.spec.image, pins } }),
       });
       if (desired === 'running' || task.spec.backup === undefined) return changed;

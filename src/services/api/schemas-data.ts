@@ -281,6 +281,7 @@ export const LossView = Type.Object({
       'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone) | in-sync (another in-sync copy has every write) | backup-only (no in-sync copy would be left) | shared (on shared storage alone)',
   }),
   hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on the lost machine, and in no backup' })),
+  containerData: Type.Optional(Type.Array(Type.String(), { description: 'in its container there, outside volumes' })),
   dataOwner: Type.Optional(Type.String({ description: 'the task with which the loss of its volumes is reported' })),
   recoveryPointAt: Nullable(Type.Number()),
   isOffsiteOnly: Type.Optional(Type.Boolean({ description: 'its backup.history is offsite' })),

@@ -93,6 +93,11 @@ export const SlotView = Type.Object({
       { description: 'from the loss of its replica until a successor is healthy, as this peer has seen it' },
     ),
   ),
+  containerData: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'where its container has data outside volumes, which no other machine has',
+    }),
+  ),
   restore: Type.Optional(RestoreReportView),
   replication: Type.Optional(ReplicationView),
   ports: Type.Array(

@@ -197,7 +197,13 @@ function idleWithoutBackup(peer: Peer, node: string): DataSetId[] {
   });
 }
 
-export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: WhatIf): WhatIfView {
+export function viewWhatIf(
+  peer: Peer,
+  looks: LastLooks,
+  node: string,
+  found: WhatIf,
+  views?: FeatureViews,
+): WhatIfView {
   return {
     node,
     majority: found.hasMajority,
@@ -205,6 +211,7 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
       const id = dataSetOf(l.task.spec.name, l.slot);
       const isPerMachine = l.task.spec.managed && l.task.spec.mode === 'global' && l.to === null;
       const hostPaths = pinnedData(l.task.spec);
+      const { containerData } = views?.slotFields(l.task, l.slot) ?? {};
       const needBytes = needOfTasks([l.task]).memoryBytes;
       const owner = l.data === 'none' && l.task.spec.group !== undefined ? dataOwner(peer, l.task) : undefined;
       return {
@@ -216,6 +223,7 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
         rejections: isPerMachine ? [] : l.rejections.map((r) => named(peer, r.reason)),
         data: l.data,
         ...(hostPaths.length > 0 && { hostPaths }),
+        ...(containerData && { containerData }),
         ...(owner && { dataOwner: owner.spec.name }),
         recoveryPointAt: viewSlotData(peer, looks, id, peer.state().dataSets.get(id), l.task).recoveryPointAt,
         ...(isOffsiteOnly(l.task.spec) && { isOffsiteOnly: true }),

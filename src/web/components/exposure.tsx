@@ -16,6 +16,8 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
   if (task.noDataYet) return { tone: 'plain', text: 'nothing: it has never run' };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
+  const own = task.slots.flatMap(({ containerData = [] }) => containerData);
+  if (own.length > 0) return { tone: 'bad', text: `all of ${[...new Set(own)].join(', ')}: outside its volumes` };
   if (data?.outOfReach)
     return { tone: 'bad', text: `its history, which is out of reach on ${data.outOfReach.nodes.join(', ')}` };
   const backupProblem = data?.error || (data?.overdue ? 'its backup is overdue' : '');
@@ -94,7 +96,8 @@ export function WhatIf({ node }: { node: string }) {
               'Would lose': (loss) => {
                 if (loss.data === 'only-there')
                   return <span class="tinted bad">everything: its data is only there</span>;
-                if (loss.hostPaths) return <span class="tinted bad">all of {loss.hostPaths.join(', ')}</span>;
+                const paths = [...(loss.hostPaths ?? []), ...(loss.containerData ?? [])];
+                if (paths.length > 0) return <span class="tinted bad">all of {paths.join(', ')}</span>;
                 if (loss.data === 'in-sync') return <span class="tinted good">nothing</span>;
                 const task = tasks.find(({ name }) => name === loss.task);
                 return task && <Exposure task={task} />;

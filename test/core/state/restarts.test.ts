@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { keepsContainer, orderedGraceMs } from '#core/state/restarts.ts';
+import { hasLeftMachine, keepsContainer, orderedGraceMs } from '#core/state/restarts.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { applyEntry } from '#core/state/state.ts';
 import { VERSION_SETTING } from '#model/cluster-version.ts';
@@ -28,7 +28,14 @@ function deployed(fields: Partial<TaskSpec> = { stack: 'shop', service: 'web' })
   run(submit('web', { runtime: 'docker', image: 'web:1', ...fields }), assign('web', 0, 1, 'n1'));
   const keeps = (specVersion = 1, g = 1): boolean =>
     keepsContainer(state, nodeId('n1'), { taskId: taskId('web'), slot: 0, generation: { epoch: 1, g }, specVersion });
-  return { run, keeps, task: () => state.tasks.get(taskId('web')) as TaskRecord };
+  const hasLeft = (g: number): boolean =>
+    hasLeftMachine(state, nodeId('n1'), {
+      taskId: taskId('web'),
+      slot: 0,
+      generation: { epoch: 1, g },
+      specVersion: 1,
+    });
+  return { run, keeps, hasLeft, task: () => state.tasks.get(taskId('web')) as TaskRecord };
 }
 
 const order = (desired: 'running' | 'stopped', fields: object): Draft =>
@@ -49,16 +56,19 @@ it("keeps a service's container through stops and restarts, until it is recreate
   expect(keeps(6, 2)).toBe(false);
 });
 
-it('gives a container up once another machine has had the slot, also if the slot returns', () => {
-  const { run, keeps } = deployed();
+it('keeps a container whose slot another machine has had, and knows that it is outdated when the slot returns', () => {
+  const { run, keeps, hasLeft, task } = deployed();
   run(close('web', 0, 1), assign('web', 0, 2, 'n2'));
-  expect(keeps()).toBe(false);
+  expect([keeps(), hasLeft(1)]).toEqual([true, true]);
   run(close('web', 0, 2), assign('web', 0, 3, 'n1'));
-  expect([keeps(1, 1), keeps(1, 3)]).toEqual([false, true]);
+  expect([hasLeft(1), hasLeft(3)]).toEqual([true, false]);
+  run({ type: 'task.update', taskId: taskId('web'), spec: { ...task().spec, env: { A: 'b' } } });
+  expect([keeps(1, 1), keeps(1, 3)]).toEqual([true, false]);
 });
 
-it('keeps no container of a task outside Compose', () => {
-  expect(deployed({}).keeps()).toBe(false);
+it('keeps the container of a task outside Compose, unless it is removed when it ends', () => {
+  expect(deployed({}).keeps()).toBe(true);
+  expect(deployed({ autoRemove: true }).keeps()).toBe(false);
 });
 
 it("applies an order's grace only to the replicas that the order stops", () => {

@@ -80,7 +80,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(await sh('shop', "task-org exec db sh -c 'cd /var/lib/graph; cat db; stat -c %u:%g . db'")).toBe(
         'edges\n7:8\n7:8',
       );
-      expect(await sh('.', 'cd task-org/adopted/shopdb.files-*; grep -r .')).toBe('licence:key');
+      expect(await sh('shop', 'task-org exec db cat /licence')).toBe('key');
       const [, job] = /use: @daily root (.*)/.exec(plan) ?? [];
       expect(await sh('.', `cat >job <<'END'\n${job}\nEND\nenv -i /bin/sh job || echo $?`)).toBe('row\nmore\n3');
     });
@@ -154,17 +154,19 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         await sh('disk', `printf 'C=disk-app-1\\n@daily root task-org exec $C true\\n' >/etc/cron.d/disk`);
         await expect(sh('disk', 'task-org eject --dry-run')).rejects.toThrow('give app a named volume at /own');
         await sh('disk', `sed -i 's|"./data:/data"|&,"own:/own"|; s|}$|,"volumes":{"own":{}}}|' compose.yaml`);
-        expect(await sh('disk', 'task-org eject --dry-run')).toContain('/etc/cron.d/disk:2 must use docker again');
+        await expect(sh('disk', 'task-org eject --dry-run')).rejects.toThrow(/disk-app:\/left.*outside its volumes/);
+        const eject = 'task-org eject --leave disk-app:/left';
+        expect(await sh('disk', `${eject} --dry-run`)).toContain('/etc/cron.d/disk:2 must use docker again');
         const labels = ['project=disk', 'service=app'].map((label) => `-l com.docker.compose.${label}`).join(' ');
         await sh(
           'disk',
           `docker run --name taskorg-branch-1 -l org.task-org.task=t ${labels} ${BUSYBOX_IMAGE} sh -c 'echo branch >/b'`,
         );
         await sh('disk', `docker create -l org.task-org.node=former ${labels} ${BUSYBOX_IMAGE} true`);
-        await expect(
-          sh('disk', 'echo "none $PWD/data/other tmpfs defaults" >/etc/fstab; task-org eject -y'),
-        ).rejects.toThrow('data/other is not mounted');
-        await sh('disk', ': >/etc/fstab; task-org eject -y');
+        await expect(sh('disk', `echo "none $PWD/data/other tmpfs defaults" >/etc/fstab; ${eject} -y`)).rejects.toThrow(
+          'data/other is not mounted',
+        );
+        await sh('disk', `: >/etc/fstab; ${eject} -y`);
         const read =
           'docker compose exec -T app cat /own/a /data/a /data/big/a; cat disk-app-1.files-*/left/a taskorg-branch-1.files-*/b';
         expect((await sh('disk', read)).split('\n')).toEqual(['cluster', 'cluster', 'cluster', 'docker', 'branch']);

@@ -41,8 +41,8 @@ export function drainCommand(node: Command): void {
 }
 
 /** Backed up or not. A chain's handler keeps no data, and its chain places it again after the drain. */
-async function hasData(client: ApiClient, { id, data, imageVolumes = [] }: TaskView): Promise<boolean> {
-  if (data !== null) return true;
+async function hasData(client: ApiClient, { id, data, slots, imageVolumes = [] }: TaskView): Promise<boolean> {
+  if (data !== null || slots.some(({ containerData }) => containerData)) return true;
   const { volumes, labels } = (await client.get<TaskDetail>(`/v1/tasks/${id}`)).spec as TaskSpec;
   return labels[CHAIN_LABEL] === undefined && volumes.length + imageVolumes.length > 0;
 }

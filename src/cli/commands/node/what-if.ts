@@ -37,7 +37,13 @@ function asOf({ data, recoveryPointAt, isOffsiteOnly }: LossView): string {
   return data === 'in-sync' || data === 'shared' ? 'now' : age(recoveryPointAt) || 'never backed up';
 }
 
-function wouldLose({ data, hostPaths }: LossView): string {
+function itsData({ data, dataOwner, containerData }: LossView): string {
+  if (containerData) return data === 'none' && !dataOwner ? 'IN ITS CONTAINER' : 'PARTLY IN ITS CONTAINER';
+  return dataOwner ? `see ${dataOwner}` : (DATA[data] ?? data);
+}
+
+function wouldLose({ data, hostPaths, containerData }: LossView): string {
+  if (containerData && ['none', 'in-sync', 'shared'].includes(data)) return "its container's files";
   if (data === 'none') return '-';
   if (data === 'in-sync' || data === 'shared') return hostPaths ? 'its host paths' : 'unflushed writes';
   return data === 'only-there' ? 'everything' : 'writes since the backup';
@@ -122,11 +128,7 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
         { title: 'TASK', value: name },
         { title: 'WOULD RUN ON', priority: 'high', value: (l) => l.runsOn ?? 'nowhere' },
         { title: 'AFTER', value: (l) => (l.expectedMs === null ? '-' : `${(l.expectedMs / 1000).toFixed(0)} s`) },
-        {
-          title: 'ITS DATA',
-          priority: 'high',
-          value: (l) => (l.dataOwner ? `see ${l.dataOwner}` : (DATA[l.data] ?? l.data)),
-        },
+        { title: 'ITS DATA', priority: 'high', value: itsData },
         { title: 'AS OF', priority: 'high', value: asOf },
         ...(found.items.some(isReplicated)
           ? [{ title: 'WOULD LOSE', priority: 'high' as const, value: wouldLose }]
@@ -143,6 +145,9 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
   for (const l of found.items)
     if (l.hostPaths)
       print(`  ${name(l)}: only ${found.node} has ${l.hostPaths.join(', ')}; host paths are not backed up`);
+  for (const l of found.items)
+    if (l.containerData)
+      print(`  ${name(l)}: only ${found.node} has ${l.containerData.join(', ')}, outside its volumes`);
   for (const l of found.items)
     if (l.isOffsiteOnly) print(`  ${name(l)}: its backups are only off-site; see task-org what-if --site`);
   for (const y of found.yields ?? []) {

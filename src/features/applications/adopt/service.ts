@@ -18,6 +18,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
+import type { ContainerFilesService } from '#features/data/container-files/service.ts';
 import type { ProjectVolumeService } from '#features/data/project-volumes/service.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
@@ -42,6 +43,7 @@ export function createAdoptService(
   blobs: BlobService,
   images: ImageService,
   { seedManifest }: ProjectVolumeService,
+  files: Pick<ContainerFilesService, 'save'>,
 ): FeatureService {
   const addEjectRoutes = ejectRoutes(ctx, replication, blobs, images);
   const holdersOf = (stack: string, signal: AbortSignal): Promise<Holders> =>
@@ -118,6 +120,23 @@ export function createAdoptService(
         '/moves/watch',
         route('admin', 'Finish or undo the adopt and eject commands of this machine if they die', Type.Object({}), {}),
         () => watch().then(() => ({})),
+      );
+      app.post(
+        '/stacks/:name/adoption/files',
+        route(
+          'admin',
+          "Store the own files of Docker's stopped containers for the services that replace them",
+          Type.Object({}),
+          { params },
+        ),
+        async ({ params: { name: stack } }) => {
+          const move = await (await import('./moves/journal.ts')).readMove(ctx.dataDir, stack);
+          if (move?.kind !== 'adopt')
+            throw new TaskOrgError('not_found', `${stack} is not being adopted on this machine`);
+          for (const { container, task, slot } of move.heirs ?? [])
+            await files.save({ set: dataSetOf(task, slot), container, origin: { stack, attempt: move.attempt } });
+          return {};
+        },
       );
       adoptionRoutes(app, api, ctx.transport, holdersOf);
       addEjectRoutes(app, api);

@@ -3,6 +3,8 @@ import { dirname, join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { readJson, syncDirectory, writeWhole } from '#adapters/data-dir/data-dir.ts';
+import { JOURNAL_DIRECTORY } from '#model/databases.ts';
+import { ignoreEnoent } from '#model/errors.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { Delivery, DeliveryId } from './core.ts';
 import { directoryTree, Entries, fileAt, RelativePath } from './manifest.ts';
@@ -81,6 +83,9 @@ async function moveAll(dir: string, paths: readonly string[], source: string, ta
   for (const path of paths) {
     if ((await entryAt(directoryTree(dir), join(target, path), false)) !== undefined) continue;
     await mkdir(fileAt(dir, dirname(join(target, path))), { recursive: true });
+    // A database's journal would corrupt the file that takes its place.
+    const journalsIn = (top: string) => fileAt(dir, join(top, path) + JOURNAL_DIRECTORY);
+    await rename(journalsIn(source), journalsIn(target)).catch(ignoreEnoent);
     await rename(fileAt(dir, source, path), fileAt(dir, target, path));
   }
   for (const parent of new Set(paths.flatMap((path) => parentsOf(join(target, path)))))

@@ -51,6 +51,7 @@ export function briefState(task: TaskView): string {
 
 export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: TaskView): boolean =>
   shares !== undefined ||
+  slots.some(({ containerData }) => containerData) ||
   (!noDataYet && (data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication)));
 
 /** The most urgent risk, if there is any. */
@@ -81,6 +82,13 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const failing = data?.error ? `; new backups fail: ${data.error}` : '';
     const next = `${restoreOfHeld(name, rewritten)}; if you meant that: task-org backup release ${name}`;
     return risk('FILES REWRITTEN', `a backup is held: ${rewritten.reason}${failing}`, next);
+  }
+  const own = [...new Set(task.slots.flatMap(({ containerData = [] }) => containerData))];
+  if (own.length > 0) {
+    const problem = `it has data outside its volumes, which a failover would leave behind: ${own.join(', ')}`;
+    const copy = task.stack === undefined ? 'docker cp on its machine' : 'task-org compose cp';
+    const next = `copy it out with ${copy}, mount a volume there, and copy it back`;
+    return { label: 'DATA IN CONTAINER', problem, next, isSafe: false };
   }
   const worst = worstReplication(task);
   if (worst !== undefined) {

@@ -42,7 +42,7 @@ export function createWhatIfService(ctx: FeatureContext): FeatureService {
         async (request) => {
           const node = findNode(peer, request.params.node);
           const { whatIfPlanned } = await import('./core.ts');
-          const looks = await data.looks();
+          const [looks, reported] = await Promise.all([data.looks(), views.ask()]);
           const standbyMs = (set: DataSetId, on: NodeId) => looks.get(set)?.standbys?.get(on);
           const ofPeer = { self: peer.self, members: peer.members(), consensus: peer.consensus() };
           const work = whatIfPlanned({ ...driver.clusterView(), ...whatIfView(driver), ...ofPeer, standbyMs }, node);
@@ -55,7 +55,7 @@ export function createWhatIfService(ctx: FeatureContext): FeatureService {
           const shortfall = step.value.hasMajority ? shortfallOf(driver.clusterView(), node) : undefined;
           const circles = findCircles(step.value.losses, step.value.hasMajority, surroundingsOf(ctx, views));
           return {
-            ...viewWhatIf(peer, looks, nodeName(peer, node), step.value),
+            ...viewWhatIf(peer, looks, nodeName(peer, node), step.value, reported),
             ...(shortfall && { shortfall }),
             ...(circles.length > 0 && { circles }),
             ...(separates.length > 0 && { separates }),

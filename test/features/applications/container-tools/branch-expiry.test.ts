@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { branchExpiry } from '#features/applications/container-tools/branch-expiry.ts';
-import { monoMs, wallMs } from '#model/ids.ts';
+import { wallMs } from '#model/ids.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 
 const DAY_MS = 86_400_000;
@@ -11,11 +11,12 @@ function machine(firstDay: number, isClockTrusted = true) {
   let day = firstDay;
   const check = branchExpiry({
     containers: {
-      list: async () => [...left].map((id) => ({ id, name: id, stoppedAt: 0, hasFiles: id === 'written' })),
+      list: async () =>
+        [...left].map((id) => ({ id, name: id, stoppedAt: 0, dataPaths: id === 'written' ? ['/srv/data'] : [] })),
       remove: async (id) => void left.delete(id),
     },
     hasEngine: () => true,
-    clock: { mono: () => monoMs((day - firstDay) * DAY_MS), wall: () => wallMs(day * DAY_MS) },
+    clock: { wall: () => wallMs(day * DAY_MS) },
     mayExpire: () => isClockTrusted,
     log: SILENT_LOG,
   });
@@ -24,23 +25,17 @@ function machine(firstDay: number, isClockTrusted = true) {
     return [await check.run(new AbortController().signal), ...left];
   };
 }
-const NOTICE = expect.objectContaining({ affects: [], cause: expect.stringContaining('container written,') });
+const NOTICE = expect.objectContaining({
+  affects: [],
+  cause: expect.stringContaining('/srv/data, which are kept in the stopped container written'),
+});
 
-it('removes a container without files after a day, and one with files after a week of notice', async () => {
+it('removes a container without data after a day, and never one with data, which it reports at once', async () => {
   const on = machine(0);
-  expect(await on(0.5)).toEqual(['healthy', 'empty', 'written']);
-  expect(await on(1)).toEqual(['healthy', 'written']);
-  expect(await on(7)).toEqual([NOTICE, 'written']);
-  expect(await on(13.5)).toEqual([NOTICE, 'written']);
-  expect(await on(14)).toEqual(['healthy']);
+  expect(await on(0.5)).toEqual([NOTICE, 'empty', 'written']);
+  for (const day of [1, 14, 4000]) expect(await on(day)).toEqual([NOTICE, 'written']);
 });
 
-it('gives the full notice for a container that is old when the agent starts', async () => {
-  const on = machine(100);
-  expect(await on(100)).toEqual([NOTICE, 'written']);
-  expect(await on(106)).toEqual([NOTICE, 'written']);
-});
-
-it('removes and announces nothing by a clock that may be wrong', async () => {
-  for (const day of [2, 400]) expect(await machine(0, false)(day)).toEqual(['healthy', 'empty', 'written']);
+it('removes nothing by a clock that may be wrong', async () => {
+  for (const day of [2, 400]) expect(await machine(0, false)(day)).toEqual([NOTICE, 'empty', 'written']);
 });

@@ -93,9 +93,12 @@ export async function moveIn(
   return { downtimeMs };
 }
 
-/** Saves the stopped containers' own files from `docker system prune`, outside the project's folder, which `up` may deliver. */
+/**
+ * A service that starts with another image cannot take its container's files along. This saves them from `docker system prune`, outside
+ * the project's folder, which `up` may deliver.
+ */
 async function saveOwnFiles({ dataDir }: LocalPeer, { containers, copies }: Plan, signal: AbortSignal): Promise<void> {
-  for (const { Id, Name } of containers.map(({ container }) => container))
+  for (const { Id, Name } of containers.flatMap(({ container, isImageGone }) => (isImageGone ? container : [])))
     await whileDiskLasts(dataDir, signal, (within) =>
       keepOwnFiles({ Id, Names: [Name] }, adoptedDir(dataDir), say, takenFrom(copies, Id), within),
     ).catch((error: unknown) =>
@@ -197,6 +200,12 @@ function describeMove(
     attempt,
     step: 'stopping',
     containers: stopped,
+    heirs: prepared.draft.tasks.flatMap(({ spec }) =>
+      containers
+        .filter(({ service }) => service === spec.service)
+        .slice(0, spec.replicas)
+        .map(({ container }, slot) => ({ container: container.Id, task: spec.name, slot })),
+    ),
     tasks: specs.map(({ name, service }) => ({ name, mustBeHealthy: !wasUnhealthy(service) })),
     timeoutMs: flags.waitTimeout === undefined ? HEALTHY_MS + Math.max(0, ...startPeriodsMs) : flags.waitTimeout * 1000,
   };
@@ -208,6 +217,7 @@ async function lastCopy(client: ApiClient, plan: Plan, data: CopiedData): Promis
   say('copying the rest, and verifying the copy');
   await expectUnused(sources, ENGINE_LAG_MS);
   await data.finish();
+  await client.json('POST', `/v1/stacks/${plan.name}/adoption/files`, {});
   const prepared = await plan.prepare();
   await deliverMounts(client, prepared.mountPlan, { progress: say, movesVolumes: false });
   // A container that was started meanwhile would have written after the copy.

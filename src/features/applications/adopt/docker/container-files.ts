@@ -12,19 +12,15 @@ import { nameOf } from './inventory.ts';
 import type Docker from 'dockerode';
 import { MODE } from '#adapters/docker/container-access.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
-import { changesOf } from '#adapters/docker/branch-containers.ts';
+import { CHANGE, changesOf } from '#adapters/docker/own-files.ts';
+import { isStandardDirectory, isTemporary } from '#model/own-files.ts';
 
 // The files that a container has written outside its mounts. They exist only in that container.
 
 const TIMEOUT_MS = 300_000;
 /** A directory with more changed files than this counts as data, and its files are not examined. */
 const MAX_EXAMINED = 20;
-const [ADDED, DELETED] = [1, 2];
 const NEVER = new AbortController().signal;
-const TEMPORARY =
-  /^\/(dev|proc|run|sys|tmp|var\/(cache|lock|log|run|tmp))(\/|$)|\/(\.cache|__pycache__)(\/|$)|\.pid$|\/docker-init$/;
-/** A volume at one of these directories would hide the system files of every later image. */
-const STANDARD = /^\/(bin|etc|home|lib|lib64|mnt|opt|root|sbin|srv|usr(\/(bin|lib|local|sbin|share))?|var(\/lib)?)?$/;
 
 export interface OwnFiles {
   /** A directory, or a file that lies directly in one of the system's directories. */
@@ -40,16 +36,16 @@ export function groupChanges(
   mounts: readonly string[],
 ): OwnFiles[] {
   const parents = new Set(changes.map(({ Path }) => posix.dirname(Path)));
-  const added = new Set(changes.flatMap(({ Path, Kind }) => (Kind === ADDED ? Path : [])));
+  const added = new Set(changes.flatMap(({ Path, Kind }) => (Kind === CHANGE.added ? Path : [])));
   const files = changes.flatMap(({ Path: path, Kind }) =>
-    Kind === DELETED || parents.has(path) || TEMPORARY.test(path) || mounts.some((mount) => isWithin(path, mount))
+    Kind === CHANGE.deleted || parents.has(path) || isTemporary(path) || mounts.some((mount) => isWithin(path, mount))
       ? []
       : path,
   );
   const placeOf = (file: string): string => {
     let place = posix.dirname(file);
-    if (STANDARD.test(place)) return file;
-    while (added.has(posix.dirname(place)) && !STANDARD.test(posix.dirname(place))) place = posix.dirname(place);
+    if (isStandardDirectory(place)) return file;
+    while (added.has(posix.dirname(place)) && !isStandardDirectory(posix.dirname(place))) place = posix.dirname(place);
     return place;
   };
   const places = new Set(files.map(placeOf));

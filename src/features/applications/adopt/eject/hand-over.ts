@@ -11,6 +11,7 @@ import type { Copy, EjectLine, EjectMove } from './schemas.ts';
 import { backUpRunning, type EjectContext, layoutOf, newestOf } from './survey.ts';
 import { moveFiles } from './switch-files.ts';
 import { Mirror } from '../copy/mirror.ts';
+import { applyJournal } from './journals.ts';
 import { mirrorVolume } from './live-volumes.ts';
 import { hasContent } from './plan.ts';
 
@@ -97,6 +98,7 @@ export async function handOver(ctx: HandOver): Promise<void> {
           hint: 'run task-org eject again',
         });
       const copies = await copyAll(true);
+      for (const { source, label } of copies) await applyJournal(source, label, signal);
       await expectUnused(copies.flatMap(({ destination, onlyMissing }) => (onlyMissing ? [] : destination)));
       report({ text: 'putting the files in place' });
       await record({ ...move, copies, attempt, step: 'clearing' });

@@ -191,7 +191,7 @@ async function findUnsaved(
 ): Promise<Obstacle[]> {
   const obstacles: Obstacle[] = [];
   const noBackup = 'is in no backup; give its service x-task-org: {backup: {}}, and run task-org up first';
-  for (const { name, service, image, unsaved, elsewhere } of tasks) {
+  for (const { name, service, image, unsaved, containerData = [], elsewhere } of tasks) {
     const spec = specs.find((one) => one.name === name);
     if (service !== undefined && spec?.image !== image)
       obstacles.push({
@@ -199,6 +199,11 @@ async function findUnsaved(
         reason: `runs ${image}, but these files ${spec ? `name ${spec.image}` : 'and profiles lack it'}`,
       });
     for (const path of unsaved) obstacles.push({ name: `${name}:${path}`, reason: noBackup });
+    for (const path of containerData)
+      obstacles.push({
+        name: `${name}:${path}`,
+        reason: 'is outside its volumes; copy it out with task-org compose cp',
+      });
     for (const { path, machine } of elsewhere)
       obstacles.push({
         name: path,

@@ -21,6 +21,7 @@ const DeployedTask = Type.Object({
   image: Text,
   fingerprint: Type.Optional(Type.String({ description: 'of the pinned image for this machine' })),
   unsaved: Type.Array(Text, { description: 'mount paths whose data is in no backup' }),
+  containerData: Type.Optional(Type.Array(Text, { description: 'where its containers have data outside volumes' })),
   elsewhere: Type.Array(Type.Object({ path: Text, machine: Text }), { description: 'host paths that it wrote there' }),
 });
 

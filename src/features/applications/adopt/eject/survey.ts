@@ -184,6 +184,7 @@ export async function survey(ctx: EjectContext, binds: readonly { volume: string
     if (deployed !== seed)
       result.seeds.push(...(await volumesIn(ctx, dataSetOf(deployed, 0))).map((one) => ({ ...one, volume })));
   }
+  const views = await ctx.api.views.ask();
   for (const task of tasks.filter(({ spec }) => !spec.oneOff)) {
     const { name, service, image } = task.spec;
     const machines = new Set(task.slots.flatMap((slot) => lastHolder(task, slot) ?? []));
@@ -192,11 +193,13 @@ export async function survey(ctx: EjectContext, binds: readonly { volume: string
       .flatMap((node) => localDataPaths(task.spec).map((path) => ({ path, machine: nodeName(peer, node) })));
     const { fingerprint } = pinFor(task.spec, process.arch) ?? {};
     const unsaved = [...dataLocation(state, task).leftBehind];
+    const own = new Set(task.slots.flatMap(({ slot }) => views.slotFields(task, slot).containerData ?? []));
     result.tasks.push({
       name,
       image,
       unsaved,
       elsewhere,
+      ...(own.size > 0 && { containerData: [...own] }),
       ...(service && { service }),
       ...(fingerprint && { fingerprint }),
     });

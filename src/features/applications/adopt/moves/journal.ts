@@ -12,8 +12,9 @@ import { movesDir } from './directory.ts';
 // What a command has done to this machine, so that the peer can finish or undo it. Only the peer's user can write here, so no
 // API client can make the peer touch a container or a path.
 
+const ContainerId = Type.String({ pattern: '^[0-9a-f]{64}$' });
 const DockerContainer = Type.Object({
-  id: Type.String({ pattern: '^[0-9a-f]{64}$' }),
+  id: ContainerId,
   name: Type.String(),
   restart: Type.Object({ Name: Type.String(), MaximumRetryCount: Type.Integer() }),
   wasRunning: Type.Boolean(),
@@ -28,6 +29,8 @@ const AdoptMove = Type.Object({
   step: Type.Enum(['stopping', 'asked', 'started']),
   /** The containers are listed in start order. */
   containers: Type.Array(DockerContainer),
+  /** The slots that start with the files which these containers have outside their mounts. */
+  heirs: Type.Optional(Type.Array(Type.Object({ container: ContainerId, task: Type.String(), slot: Type.Integer() }))),
   /** The tasks that must come up. A task that was unhealthy under Docker only has to run. */
   tasks: Type.Array(Type.Object({ name: Type.String(), mustBeHealthy: Type.Boolean() })),
   timeoutMs: Type.Number(),

@@ -1,5 +1,7 @@
+import { sqliteFiles } from '#model/databases.ts';
 import { isDataPath, overlaps } from '#model/host-paths.ts';
 import { formatBytes } from '#model/human-units.ts';
+import { looksLikeData } from '#model/own-files.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { shortList } from '#model/short-list.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
@@ -91,18 +93,23 @@ export function describeCrash(
     : undefined;
 }
 
-async function describeOwnFiles({ copies }: Plan, { service, container }: ServiceContainer): Promise<string[]> {
-  const places = (container.SizeRw === 0 ? [] : await findOwnFiles(container.Id, takenFrom(copies, container.Id))).sort(
-    (a, b) => Number(b.kind === 'new') - Number(a.kind === 'new') || b.files.length - a.files.length,
-  );
+/** The files go along, so only those that a failover would miss are named. A bound database's journal moves into its volume. */
+async function describeOwnFiles({ copies }: Plan, one: ServiceContainer): Promise<string[]> {
+  const { service, container, isImageGone } = one;
+  const journals = container.Mounts.flatMap(({ Destination }) => sqliteFiles(Destination));
+  const taken = [...takenFrom(copies, container.Id), ...(isImageGone ? [] : journals)];
+  const places = (container.SizeRw === 0 ? [] : await findOwnFiles(container.Id, taken))
+    .filter(({ files }) => isImageGone || files.some(looksLikeData))
+    .sort((a, b) => Number(b.kind === 'new') - Number(a.kind === 'new') || b.files.length - a.files.length);
+  const loss = isImageGone ? 'the service starts without that' : 'that goes along, but not in a failover';
   const lines = places.slice(0, MAX_PLACES).map(({ path, kind, files }) => {
-    const flag = `--volume ${quoteWord(`${service}:${path}`)} takes the directory along`;
+    const flag = `--volume ${quoteWord(`${service}:${path}`)} protects the directory`;
     const remedy = {
       new: flag,
       mixed: `${flag}, and then hides later images' files there`,
       file: 'copy it out with docker cp, and bind it',
     }[kind];
-    return `${service}: only the container has ${shortList(files, MAX_NAMES)}, and the service starts without that; if it is needed, ${remedy}`;
+    return `${service}: only the container has ${shortList(files, MAX_NAMES)}; ${loss}; if it is needed, ${remedy}`;
   });
   const rest = places.slice(MAX_PLACES).length;
   const size = formatBytes(container.SizeRw ?? 0);

@@ -236,7 +236,7 @@ export class Publisher {
       this.#restartedAt.set(id, clock.mono());
       log.warn({ task: spec.name }, 'the view server was replaced; restarting a task that had its socket');
       const order = { by: driver.peer.self, at: clock.wall(), taskId: id, desired: 'running', restart: true } as const;
-      await commit(driver, `restart ${spec.name}`, { type: 'task.desire', ...order });
+      await commit(driver, `restart ${spec.name}`, { type: 'task.desire', ...order, keepFiles: true });
     }
   }
 }

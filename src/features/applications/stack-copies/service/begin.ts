@@ -9,6 +9,7 @@ import { MAX_NOTE_LENGTH, MAX_NOTES } from '#model/task-copy.ts';
 import { networkMode } from '#model/task-network.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import type { FeatureViews } from '#services/api/feature-views.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { findNode, named } from '#services/api/views.ts';
 import { listen } from '#services/listeners.ts';
@@ -151,7 +152,12 @@ async function planData(
   return { snapshots: all.map(({ snapshot }) => snapshot), parts, missing, notes };
 }
 
-function describeDifferences(api: ApiContext, specs: readonly TaskSpec[], { leftOut, lacks }: Isolated): string[] {
+function describeDifferences(
+  api: ApiContext,
+  specs: readonly TaskSpec[],
+  { leftOut, lacks }: Isolated,
+  views: FeatureViews,
+): string[] {
   const state = api.driver.peer.state();
   return specs.flatMap(({ name, service = name, volumes }) => {
     if (leftOut.has(name)) return `${service} is left out: ${leftOut.get(name)}`;
@@ -159,7 +165,11 @@ function describeDifferences(api: ApiContext, specs: readonly TaskSpec[], { left
     const unsaved = (task ? dataLocation(state, task).leftBehind : []).filter(
       (path) => !volumes.some((one) => one.path === path),
     );
+    const own = task?.slots.flatMap(({ slot }) => views.slotFields(task, slot).containerData ?? []) ?? [];
     return [
+      ...(own.length > 0
+        ? [`${service} has data at risk outside its volumes, which is in no backup: ${[...new Set(own)].join(', ')}`]
+        : []),
       ...(lacks.has(name) ? [`${service} runs without ${lacks.get(name)?.join(', ')}`] : []),
       ...(unsaved.length > 0 ? [`${unsaved.join(', ')} of ${service} is in no backup, and starts empty`] : []),
     ];
@@ -244,6 +254,7 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
     });
   const { node, ...isolated } = await chooseMachine(ctx, order, { names, specs, data }, signal);
   const copies = purpose === 'look' ? await withPorts(api, order, specs, isolated.specs) : isolated.specs;
+  const views = await api.views.ask();
   const { state, condition, wall } = api.driver.clusterView();
   const copy: StackCopy = {
     ...{ name: names.copy, stack, purpose, node, ...data },
@@ -251,7 +262,7 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
     expiresAt: wall + lifetimeMs,
     absent: [...state.peers.keys()].filter((id) => condition(id).kind !== 'ok'),
     term: api.driver.peer.consensus().term,
-    notes: [...chosen.notes, ...definition.notes, ...describeDifferences(api, specs, isolated), ...notes]
+    notes: [...chosen.notes, ...definition.notes, ...describeDifferences(api, specs, isolated, views), ...notes]
       .slice(0, MAX_NOTES)
       .map((note) => note.slice(0, MAX_NOTE_LENGTH).toWellFormed()),
   };

@@ -8,6 +8,7 @@ import { OK, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ApplyHook, Change, Claim } from '#core/state/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { CONTAINER_FILES_VERSION } from '#model/own-files.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { Closed, Null, Whole } from '#model/record-schemas.ts';
@@ -294,8 +295,9 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
       return revert(change, stack, update);
     case 'restart': {
       const taskId = taskNamed(change.state, step.task)?.id;
+      const kept = clusterSupports(change.state, CONTAINER_FILES_VERSION) && { keepFiles: true as const };
       return taskId
-        ? taskDesire(change, { type: 'task.desire', by, at, taskId, desired: 'running', restart: true })
+        ? taskDesire(change, { type: 'task.desire', by, at, taskId, desired: 'running', restart: true, ...kept })
         : OK;
     }
     case 'retry': {
