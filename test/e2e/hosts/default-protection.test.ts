@@ -26,6 +26,14 @@ const document = (name: string, port: number, volumes: readonly string[]) => ({
 });
 const NAMED = [`rows:${PGDATA}`];
 
+const slotOf = async (task: string) =>
+  (await home.cluster.fleet.request<TaskView>('GET', `/v1/tasks/${task}`)).slots[0];
+
+async function hostOf(task: string): Promise<number> {
+  const { node } = (await slotOf(task)) ?? {};
+  return home.hosts.find((host) => nodeName(host) === node) ?? expect.unreachable(`${task} is on ${node}`);
+}
+
 /** Each deploys the task `WAY-db`. Those without `volumes` rely on the image's VOLUME. */
 const WAYS: Record<string, (port: number) => Promise<unknown>> = {
   up: (port) => {
@@ -80,18 +88,47 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:dock
       const client = new CommitClient(home.lab, home.outside, home.hosts, port);
       onTestFinished(() => client.stop());
       await client.start();
-      const slot = async () => (await home.cluster.fleet.request<TaskView>('GET', `/v1/tasks/${way}-db`)).slots[0];
-      await expect.poll(async () => (await slot())?.replication?.state, WAIT).toBe('in-sync');
+      await expect.poll(async () => (await slotOf(`${way}-db`))?.replication?.state, WAIT).toBe('in-sync');
       await expect.poll(() => home.must('cluster status'), WAIT).toContain('3 of 3 voters');
-      const { node } = (await slot()) ?? {};
-      const victim = home.hosts.find((host) => nodeName(host) === node) ?? expect.unreachable(`it is on ${node}`);
+      const victim = await hostOf(`${way}-db`);
       await client.more();
       await home.powerOff(victim);
       await client.more();
       expect(await client.missingRows()).toEqual([]);
-      if (way === ways.at(-1)) return;
+      if (lacks('soak')) return;
       await home.powerOn(victim);
       await home.must(`stop ${way}-db`);
+    });
+
+    it.skipIf(lacks('soak'))('waits for its machine if it cannot be replicated, until the owner goes on', async () => {
+      const layered = { ...document('layered', 5410, NAMED), backup: { what: 'layer' } };
+      writeFiles(home.server.work, { 'layered.yaml': layered });
+      await home.must('apply -f layered.yaml');
+      const client = new CommitClient(home.lab, home.outside, home.hosts, 5410);
+      onTestFinished(() => client.stop());
+      await client.start();
+      const backedUp = [...client.acknowledged];
+      await home.must('checkpoint layered');
+      const status = async () => (await home.cli('status')).stdout;
+      const cut = async () => {
+        await expect.poll(() => home.must('cluster status'), WAIT).toContain('3 of 3 voters');
+        const victim = await hostOf('layered');
+        await client.more();
+        await home.powerOff(victim);
+        await expect.poll(status, WAIT).toContain(`waits for ${nodeName(victim)}, because its volumes are not`);
+        return victim;
+      };
+
+      await home.powerOn(await cut());
+      await client.more();
+      expect(await client.missingRows()).toEqual([]);
+
+      await client.start();
+      await cut();
+      const [, command] = /task-org (restore layered --backup \w+)/.exec(await status()) ?? [];
+      await home.must(`${command} --yes`);
+      await client.more();
+      expect((await client.missingRows()).filter((row) => backedUp.includes(row))).toEqual([]);
     });
   },
 );
