@@ -108,7 +108,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:dock
       onTestFinished(() => client.stop());
       await client.start();
       const backedUp = [...client.acknowledged];
-      await home.must('checkpoint layered');
+      await home.must('backup now layered');
       const status = async () => (await home.cli('status')).stdout;
       const cut = async () => {
         await expect.poll(() => home.must('cluster status'), WAIT).toContain('3 of 3 voters');
