@@ -92,7 +92,7 @@ export async function createDatabaseLinks(api: EngineApi, id: string, links: rea
 
 /** False also if a part of the path is a symbolic link, which could lead out of the layer. */
 const hasContent = (path: string): Promise<boolean> =>
-  withOpened(path, stat).then(
+  withOpened(path, (opened) => stat(opened)).then(
     (found) => found.isFile() && found.size > 0,
     () => false,
   );
