@@ -141,7 +141,7 @@ export class FileReceiver {
     const isStored = saved?.snapshot !== undefined && saved.node === node;
     if (node === undefined || node === peer.self || isStored) return undefined;
     const options = { payload: encodeCbor({ taskId, slot }), timeoutMs: ASK_TIMEOUT_MS, signal: start.signal };
-    for (let unanswered = 0; unanswered < MAX_UNANSWERED && this.#isAlive(node); ) {
+    for (let unanswered = 0; unanswered < MAX_UNANSWERED && this.#isAlive(node);) {
       const answer = await tryAsk(transport, node, METHOD_SAVE, checkAnswer, options);
       if (answer?.state === 'done' || answer?.state === 'failed') {
         await driver.readCurrent();

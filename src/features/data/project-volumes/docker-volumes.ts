@@ -1,3 +1,4 @@
+import { isEngineSlow } from '#adapters/docker/engine-outage.ts';
 import { type Static, Type } from 'typebox';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -6,6 +7,7 @@ import { checker } from '#model/record-schemas.ts';
 import { nodeName } from '#services/api/views.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
 import type { FeatureContext } from '#features/context.ts';
+import type { EngineProject } from './local-engine.ts';
 
 // Asks the engines of all machines for the volumes in which Docker has a project's data.
 
@@ -19,6 +21,8 @@ const Found = Type.Object({
   /** Set for an anonymous volume: the service whose container mounts it. */
   service: Type.Optional(Type.String()),
   isEmpty: Type.Optional(Type.Boolean()),
+  /** The engine is too slow to say whether it has this volume. */
+  isUnknown: Type.Optional(Type.Boolean()),
 });
 type Found = Static<typeof Found>;
 const checkQuestion = checker(Question);
@@ -33,7 +37,12 @@ type Context = Pick<FeatureContext, 'driver' | 'transport' | 'runtime'>;
 async function findHere({ runtime }: Context, { project, names }: Question): Promise<Found[]> {
   if (runtime('docker') === undefined) return [];
   const { askEngine, readProject } = await import('./local-engine.ts');
-  const found = await askEngine(true, (docker) => readProject(docker, project, names)).catch(() => undefined);
+  let found: EngineProject | undefined;
+  try {
+    found = await askEngine(true, (docker) => readProject(docker, project, names));
+  } catch (error) {
+    return isEngineSlow((error as Error).cause) ? names.map((name) => ({ name, isUnknown: true })) : [];
+  }
   return (found?.volumes ?? []).flatMap(({ name, isAnonymous, content }): Found[] => {
     const isEmpty = content === 'empty';
     if (names.includes(name)) return [{ name, ...(isEmpty && { isEmpty }) }];
@@ -45,7 +54,10 @@ async function findHere({ runtime }: Context, { project, names }: Question): Pro
 export const answerDockerVolumes = async (ctx: Context, payload: Uint8Array): Promise<Uint8Array> =>
   encodeCbor(await findHere(ctx, readMessage(payload, checkQuestion, METHOD_DOCKER_VOLUMES, LIMITS.rpcFrameBytes)));
 
-/** Returns the volumes with these names, and the anonymous ones of the project that have files. A silent machine counts as having none. */
+/**
+ * Returns the volumes with these names, and the anonymous ones of the project that have files. Another machine that is silent counts as
+ * having none, so that one failure does not stop every new project.
+ */
 export async function findDockerVolumes(ctx: Context, project: string, names: string[]): Promise<DockerVolume[]> {
   const { peer } = ctx.driver;
   const options = { timeoutMs: ASK_MS, payload: encodeCbor({ project, names }) };
@@ -54,7 +66,8 @@ export async function findDockerVolumes(ctx: Context, project: string, names: st
       node === peer.self
         ? await findHere(ctx, { project, names })
         : await tryAsk<Found[]>(ctx.transport, node, METHOD_DOCKER_VOLUMES, checkAnswer, options);
-    return (found ?? []).map((one) => ({ ...one, machine: nodeName(peer, node) }));
+    const known = (found ?? []).filter(({ isUnknown }) => node === peer.self || !isUnknown);
+    return known.map((one) => ({ ...one, machine: nodeName(peer, node) }));
   }
   const others = [...ctx.transport.connected()].filter((node) => peer.members().get(node)?.status === 'alive');
   const all = await Promise.all([peer.self, ...others].map(ask));

@@ -129,7 +129,8 @@ async function leftInDocker(
   const names = fresh.map(({ name }) => name);
   const found = await volumes.findInDocker(stack, names);
   const inDocker = found
-    .filter(({ service, isEmpty }) => !isEmpty && (service === undefined || services.includes(service)))
+    .filter(({ isEmpty, isUnknown }) => !isEmpty && !isUnknown)
+    .filter(({ service }) => service === undefined || services.includes(service))
     .map(({ name, service, machine }) => ({
       dockerVolume: name,
       message: `${service ?? `the volume ${name}`} would start without the data that Docker has for it on ${machine}; to use that, run sudo task-org adopt ${stack} there, or sudo task-org up --import-volumes in the project's folder; if it is outdated, docker volume rm ${name}`,
@@ -140,7 +141,13 @@ async function leftInDocker(
       dockerVolume: name,
       message: `the external volume ${name} would start empty, because no machine that answers has it; check its name with docker volume ls`,
     }));
-  return [...inDocker, ...missing];
+  const unknown = found
+    .filter(({ isUnknown }) => isUnknown)
+    .map(({ name, machine }) => ({
+      dockerVolume: name,
+      message: `the volume ${name} could start without its data, because Docker does not answer on ${machine}; try again once docker ps answers there`,
+    }));
+  return [...inDocker, ...unknown, ...missing];
 }
 
 /** Changes nothing. `request.services` is set for every Compose project; plain task documents are not checked. */
