@@ -199,6 +199,12 @@ describe('one cause is one line', () => {
     ]);
   });
 
+  it('a task whose newest writes it has gets a line, with the command that goes on without them', () => {
+    const unsavedData = { problem: 'waits for b', next: 'task-org restore db --backup abc' };
+    const items = [task({ state: 'moving', slots: [{ waitsFor: 'b', unsavedData }] })];
+    expect(lines('dead', items)).toMatchObject([{ name: 'b' }, { name: 'db', next: unsavedData.next }]);
+  });
+
   it.each([
     [{ data: { ...data, copies: 0 } }],
     [{ data: { ...data, comparedError: 'differs' } }],

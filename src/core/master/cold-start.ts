@@ -84,7 +84,8 @@ export function awaitUnsavedData({ master, ctx, now }: Pass, of: TaskSlot): bool
   const node = machineWithUnsavedData(ctx.state, of);
   if (node === undefined || task.desired !== 'running' || 'exitCode' in slot.state) return false;
   if (master.conditionFor(ctx, of, node, now).kind !== 'lost') return false;
-  master.wait(task, slot, describeUnsavedData(ctx.state, of, node), []);
+  const { problem, next } = describeUnsavedData(ctx.state, of, node);
+  master.wait(task, slot, `${problem}; ${next}`, []);
   master.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
   return true;
 }

@@ -60,19 +60,27 @@ export function machineWithUnsavedData(state: ClusterState, { task, slot }: Task
 }
 
 /** Why the slot waits for `node`, and how to continue without it. */
-export function describeUnsavedData(state: ClusterState, { task, slot }: TaskSlot, node: NodeId): string {
+export function describeUnsavedData(
+  state: ClusterState,
+  { task, slot }: TaskSlot,
+  node: NodeId,
+): { problem: string; next: string } {
   const { name, replicas } = task.spec;
   const machine = peerName(state, node);
   const set = dataSetOf(name, slot.slot);
   const newest = task.spec.backup && dataSetLocation(state, set).newest;
   if (newest === undefined)
-    return `waits for ${machine}, which has the only copy of its volumes. To start without them: task-org node rm ${machine}`;
+    return {
+      problem: `waits for ${machine}, which has the only copy of its volumes`,
+      next: `to start without them: task-org node rm ${machine}`,
+    };
   const time = `${new Date(newest.at).toISOString().slice(0, 19)}Z`;
   const why = isShuttingDown(state, node)
     ? 'which shut down without a last backup'
     : 'because its volumes are not replicated';
-  return (
-    `waits for ${machine}, ${why}. To go on from the last backup, without what was written ` +
-    `after ${time}: task-org restore ${replicas > 1 ? set : name} --backup ${shortId(newest.root)}`
-  );
+  const restore = `task-org restore ${replicas > 1 ? set : name} --backup ${shortId(newest.root)}`;
+  return {
+    problem: `waits for ${machine}, ${why}`,
+    next: `to go on from the last backup, without what was written after ${time}: ${restore}`,
+  };
 }

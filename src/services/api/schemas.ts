@@ -87,6 +87,12 @@ export const SlotView = Type.Object({
   fault: Type.Optional(FaultView),
   failoverWait: Type.Optional(FailoverWaitView),
   waitsFor: Type.Optional(Type.String({ description: 'its last machine, if that is away and no other has taken it' })),
+  unsavedData: Type.Optional(
+    Type.Object(
+      { problem: Type.String(), next: Type.String() },
+      { description: 'set if it waits for that machine, because no other has its newest writes' },
+    ),
+  ),
   outage: Type.Optional(
     Type.Object(
       { ...OUTAGE_FIELDS, seconds: Type.Number({ description: 'so far' }) },

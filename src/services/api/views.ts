@@ -1,5 +1,6 @@
 import { pinnedData } from '#core/master/what-if.ts';
 import { adoptionPhase } from '#core/state/adoptions.ts';
+import { describeUnsavedData, machineWithUnsavedData } from '#core/state/unsaved-data.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { knownName, PEER_ID } from '#core/state/peer-name.ts';
 import { isReproducible } from '#model/task-mounts.ts';
@@ -220,6 +221,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
   const isStranded =
     state === 'lost' ||
     (state === 'moving' && node !== null && l.peer.state().peers.has(node) && !isThere(l.peer)(node));
+  const unsavedOn = isStranded ? machineWithUnsavedData(l.peer.state(), { task, slot }) : undefined;
   const isUnplaced = !provisional && (slot.state.kind === 'pending' || slot.state.kind === 'closed');
   const cause = (isUnplaced ? l.waiting.get(task.id)?.rejections?.find((one) => one.cause) : replica)?.cause;
   return {
@@ -235,6 +237,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     error,
     ...(wait && awaited && { error: describeFailoverWait(wait, awaited), failoverWait: { ...wait, node: awaited } }),
     ...(isStranded && node !== null && { waitsFor: nodeName(l.peer, node) }),
+    ...(unsavedOn && { unsavedData: describeUnsavedData(l.peer.state(), { task, slot }, unsavedOn) }),
     ...(cause && { cause }),
     handle: replica?.handle ?? '',
     ...(fault && { fault: viewFault(fault) }),

@@ -67,6 +67,9 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   });
   if (task.shareProblems?.[0]) return risk('SHARE DOWN', task.shareProblems[0], `why ${task.name}`);
   if (task.noDataYet) return undefined;
+  const unsaved = task.slots.find(({ unsavedData }) => unsavedData)?.unsavedData;
+  if (unsaved !== undefined)
+    return { label: 'DATA AWAY', problem: `it ${unsaved.problem}`, next: unsaved.next, isSafe: false };
   if (unprotected.length > 0) {
     const next = data === null ? `backup policy ${name} --every 10s` : `inspect ${task.name}`;
     return risk('UNPROTECTED', `no backup of ${unprotected.join(', ')}`, next);
