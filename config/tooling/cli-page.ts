@@ -23,7 +23,8 @@ export function addedHelp(command: Command): string {
 function rowOf(name: string, input: Argument | Option, required: boolean): string[] {
   const { description, argChoices, defaultValue, defaultValueDescription } = input;
   const choices = argChoices && `one of ${argChoices.map((choice) => `\`${choice}\``).join(', ')}`;
-  const initial = defaultValueDescription ?? String(defaultValue ?? '');
+  const isNegation = 'negate' in input && input.negate;
+  const initial = defaultValueDescription ?? (isNegation ? '' : String(defaultValue ?? ''));
   return [
     `\`${name}\`${required ? ' (required)' : ''}`,
     [prose(description), choices].filter(Boolean).join('; '),

@@ -52,6 +52,10 @@ function entry(fields: { readonly [Field in keyof Entry]: Entry[Field] | undefin
   return Object.fromEntries(Object.entries({ ...fields, stated }).filter(isSet));
 }
 
+/** `--no-x` without `--x` makes x true, but only once the command line is parsed. */
+const isLoneNegation = ({ options }: Command, option: Option): boolean =>
+  option.negate && !options.some(({ long }) => long === option.long?.replace('--no-', '--'));
+
 function valuesOf({ parseArg, argChoices, defaultValue }: Argument | Option) {
   if (argChoices !== undefined || parseArg === undefined) return { choices: argChoices };
   const parsed = PROBES.map((text) => {
@@ -74,8 +78,7 @@ function optionEntry(command: Command, option: Option): Entry {
     help: option.description,
     aliases: option.long && option.short ? [option.short] : [],
     arity: option.variadic ? 'many' : option.required ? 'one' : option.optional ? 'optional' : undefined,
-    // Not `defaultValue`: `--no-x` without `--x` makes x true.
-    default: command.getOptionValue(option.attributeName()),
+    default: command.getOptionValue(option.attributeName()) ?? (isLoneNegation(command, option) || undefined),
     implies: implied,
     required: option.mandatory,
     conflicts: conflictsWith,

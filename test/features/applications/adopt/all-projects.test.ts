@@ -21,7 +21,14 @@ vi.mock('#features/applications/adopt/plan/find-project.ts', () => ({
   findProject: async (_: unknown, name: string) => ({ name }),
 }));
 vi.mock('#features/applications/adopt/plan/plan.ts', () => ({
-  planAdoption: async (...args: object[]) => ({ ...args[2], needs: [], others: [], loads: [] }),
+  planAdoption: async (...args: object[]) => ({
+    ...args[2],
+    needs: [],
+    others: [],
+    loads: [],
+    containers: [],
+    prepared: { draft: { tasks: [] } },
+  }),
 }));
 vi.mock('#features/applications/adopt/plan/needs.ts', () => ({ capacityWarnings: async () => [] }));
 vi.mock('#features/applications/adopt/plan/view.ts', () => ({

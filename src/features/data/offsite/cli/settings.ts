@@ -20,7 +20,7 @@ export const addSettingsOptions = (command: Command): Command =>
     )
     .option('--bwlimit <size>', 'bytes per second, e.g. 2m, or off', rate)
     .option('--append-only', 'never delete anything, for credentials that cannot')
-    .option('--no-images', 'leave out all images')
+    .option('--no-images', 'leave out all images', true)
     .option('--node <name>', 'the only machine that may reach the target')
     .option('--stale-after <duration>', 'alert when the newest snapshot is older than this, or auto')
     .option('--verify-every <duration>', 'how often a sample is read back, or off (1d at first)')
