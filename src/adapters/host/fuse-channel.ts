@@ -1,9 +1,8 @@
 import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { hasErrno } from '#model/errors.ts';
 import { MAX_MESSAGE_BYTES } from './fuse-messages.ts';
+import { type Poll, pollReadable } from './poll-readable.ts';
 
-const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
 const buffer = Buffer.alloc(MAX_MESSAGE_BYTES);
 
 export interface FuseHandlers {
@@ -18,7 +17,7 @@ export interface FuseHandlers {
 /** The kernel's connection to the server of one FUSE mount. */
 export class FuseChannel {
   readonly fd = openSync('/dev/fuse', constants.O_RDWR | constants.O_NONBLOCK);
-  readonly #poll: { close(): void };
+  readonly #poll: Poll;
 
   constructor(handlers: FuseHandlers) {
     try {
@@ -27,7 +26,7 @@ export class FuseChannel {
       closeSync(this.fd);
       throw error;
     }
-    this.#poll = koffi.node.poll(this.fd, { readable: true }, () => this.#read(handlers));
+    this.#poll = pollReadable(this.fd, () => this.#read(handlers));
   }
 
   send(reply: Buffer): void {

@@ -6,7 +6,8 @@ import { free } from '#storage/chunks/free.ts';
 import type { Range, Write } from '../core/messages.ts';
 import type { FuseHolder } from './fuse-holder.ts';
 import { type InterruptedMount, LATEST_WRITES_BYTES, LatestWrites } from './latest-writes.ts';
-import { mapShared, type Poll, pollReadable, readOnce } from './libc.ts';
+import { type Poll, pollReadable } from '#adapters/host/poll-readable.ts';
+import { mapShared, readOnce } from './libc.ts';
 import { MAX_WRITE_BYTES } from './wire.ts';
 
 // Serves one file of MAX_VOLUME_BYTES over /dev/fuse (protocol 7.31, little endian), as the backing file of a loop device.

@@ -3,7 +3,8 @@ import { closeSync, constants, ftruncateSync, openSync } from 'node:fs';
 import { isRunning, nameProcess, type ProcessName } from '#adapters/process/process-file.ts';
 import { killGroup } from '#adapters/process/send-signal.ts';
 import { SYSTEM_PATH } from '../requirements.ts';
-import { createMemoryFile, duplicateFrom, openProcess, type Poll, pollReadable } from './libc.ts';
+import { type Poll, pollReadable } from '#adapters/host/poll-readable.ts';
+import { createMemoryFile, duplicateFrom, openProcess } from './libc.ts';
 
 /** The holder's numbers for the two descriptors. */
 const [FUSE_FD, MEMORY_FD] = [3, 4];

@@ -113,19 +113,3 @@ export const isIoFlusher = (): boolean => prctl(PR_GET_IO_FLUSHER, 0) === 1;
  * starts afterwards, and survives execve. Returns false without CAP_SYS_RESOURCE.
  */
 export const becomeIoFlusher = (): boolean => prctl(PR_SET_IO_FLUSHER, 1) === 0 && isIoFlusher();
-
-export interface Poll {
-  start(): void;
-  stop(): void;
-  close(): void;
-}
-
-/** Calls `onReady` while the descriptor is readable or has failed. */
-export function pollReadable(fd: number, onReady: () => void): Poll {
-  const handle = koffi.node.poll(fd, { readable: true }, onReady);
-  return {
-    start: () => handle.start({ readable: true }, onReady),
-    stop: () => handle.stop(),
-    close: () => handle.close(),
-  };
-}
