@@ -22,6 +22,20 @@ it('a dry run names the move and what it restarts, and changes nothing', async (
   expect(task('s-web').desired).toBe('running');
 });
 
+it('starts no renamed service beside the former one on its data', async () => {
+  const { call, run, task } = await recordsApi();
+  await call('POST', '/stacks', { compose: file(service('db')) });
+  const compose = file(service('postgres'));
+  const advice = 'db is no longer in the project, but still writes';
+  expect((await call('POST', '/stacks', { compose })).error.message).toContain(advice);
+  const blocked = async (body: object) => (await call('POST', '/stacks', { compose, dryRun: true, ...body })).blocked;
+  expect(await blocked({})).toContain(advice);
+  expect(await blocked({ removeOrphans: true })).toBeUndefined();
+  expect(await blocked({ compose: file("dump: {image: a, volumes: ['a:/source']}") })).toBeUndefined();
+  run({ type: 'task.desire', taskId: task('s-db').id, desired: 'stopped', restart: false });
+  expect(await blocked({})).toBeUndefined();
+});
+
 it('a new holder stays replicated, with the settings that the next deployment gives it', async () => {
   const { state, call, task } = await recordsApi();
   await call('POST', '/stacks', { compose: file(service('web')), replication: 'sync' });

@@ -41,6 +41,7 @@ import type { DeployRequest, DeployView } from '../schemas.ts';
 import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { joinProblem } from './joined-container.ts';
+import { describeRename } from './left-data.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
 import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
@@ -102,7 +103,7 @@ export async function deploy(
   const notAllowed = allowListProblem(api, requested, request);
   const before = stackTasks(peer.state(), name);
   const deployed = before.map(({ spec }) => spec);
-  const { remove: unwanted, warnings } = leftovers(deployed, requested, request);
+  const { remove: unwanted, orphans, warnings } = leftovers(deployed, requested, request);
   const regrouping = await planRegrouping(
     api,
     volumes,
@@ -139,7 +140,16 @@ export async function deploy(
     throw new TaskOrgError('refused', `stack ${name} was not changed: ${irreversible}, which an update cannot undo`, {
       hint: 'deploy that part of the edit by itself with task-org up',
     });
-  for (const { action, spec } of plan.steps) if (action === 'create') expectNoForeignData(peer.state(), name, spec);
+  const created = plan.steps.flatMap(({ action, spec }) => (action === 'create' ? [spec] : []));
+  for (const spec of created) expectNoForeignData(peer.state(), name, spec);
+  const active = before.filter((task) => orphans.includes(task.spec) && task.desired === 'running' && !hasEnded(task));
+  const rename = describeRename(
+    active.map(({ spec }) => spec),
+    created,
+  );
+  const twoWriters = request.removeOrphans ? undefined : rename;
+  if (twoWriters !== undefined && !request.dryRun)
+    throw new TaskOrgError('refused', `stack ${name} was not changed: ${twoWriters}`);
   const { leftData, importable, blocked: shared } = await checkStackData(api, volumes, name, plan.steps, request);
   if (leftData.length === 0) warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
@@ -152,9 +162,8 @@ export async function deploy(
   }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
   warnings.push(...outdated, ...deferred, ...sharing.warnings, ...hostPaths.warnings);
-  const created = plan.steps.flatMap(({ action, spec }) => (action === 'create' ? [spec] : []));
   warnings.push(...(await api.views.creationWarnings(created)));
-  const blocked = notAllowed ?? shared ?? hostPaths.blocked;
+  const blocked = notAllowed ?? shared ?? twoWriters ?? hostPaths.blocked;
   const reported = withConsequences(peer.state(), plan.steps, keepStopped);
   const changed = !request.dryRun && reported.some(({ action }) => action !== 'unchanged');
   const named = request.project && { ...(await knownVolumes(api, name)), ...request.volumes };
@@ -183,7 +192,8 @@ export async function deploy(
         replacement && i === all.length - 1 ? { ...command, commits: [replacement] } : command,
       );
     const removed = isGuarded ? [] : before.filter(({ spec }) => remove.includes(spec.name));
-    warnings.push(...(await commitDeployment(api, volumes, { stack: name, removed, regrouping }, commands)));
+    const change = { stack: name, removed, regrouping, isRename: rename !== undefined && !isGuarded };
+    warnings.push(...(await commitDeployment(api, volumes, change, commands)));
   }
   if (!request.dryRun) await applyChoices(api, hostPaths);
   const targets = hostPaths.choices.flatMap(({ users, node }) => users.specs.map(({ name }) => [name, node] as const));
@@ -279,16 +289,18 @@ async function commitDeployment(
     readonly stack: string;
     readonly removed: readonly TaskRecord[];
     readonly regrouping: Regrouping | undefined;
+    /** A removed task must be gone before a new one starts on its data. */
+    readonly isRename: boolean;
   },
   deploymentWith: (transfer?: Transfer) => Command[],
 ): Promise<readonly string[]> {
-  const { stack, removed, regrouping } = change;
+  const { stack, removed, regrouping, isRename } = change;
   const { specs = [], moves = [], holders = [], stopped = [] } = regrouping ?? {};
   // A replicated volume outlives its task as it is.
   const left = removed.flatMap(({ spec, slots }) =>
     spec.backup && !spec.replication ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : [],
   );
-  if (regrouping === undefined && left.length === 0) {
+  if (regrouping === undefined && left.length === 0 && !isRename) {
     for (const command of deploymentWith()) await commitAndApply(api, `stack ${stack}`, command);
     return [];
   }
@@ -344,7 +356,7 @@ function leftovers(
   deployed: readonly TaskSpec[],
   specs: readonly TaskSpec[],
   request: Request,
-): { remove: string[]; warnings: string[] } {
+): { remove: string[]; orphans: TaskSpec[]; warnings: string[] } {
   const absent = deployed.filter(({ name, volumesOnly }) => !volumesOnly && !specs.some((spec) => spec.name === name));
   const owners = absent.filter(
     ({ name, service }) => service === undefined && deployed.some(({ group }) => group === name),
@@ -361,6 +373,7 @@ function leftovers(
   const unused = owners.filter(({ name }) => !remaining.some(({ group }) => group === name));
   return {
     remove: [...removed, ...unused].map(({ name }) => name),
+    orphans,
     warnings: request.removeOrphans
       ? []
       : orphans.map(({ name }) => `${name} is no longer in the project; remove it with --remove-orphans`),

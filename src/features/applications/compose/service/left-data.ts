@@ -56,6 +56,25 @@ const placesOf = (services: readonly ServiceData[]): Place[] =>
 const label = ({ owner, target }: Place): string => `${owner.service}:${target}`;
 const isSamePlace = (a: Place, b: Place): boolean => label(a) === label(b);
 
+const writtenPlacesOf = (specs: readonly TaskSpec[]): Place[] =>
+  placesOf(
+    serviceDataOf(specs.map((spec) => ({ ...spec, volumes: spec.volumes.filter(({ readOnly }) => !readOnly) }))),
+  );
+
+/**
+ * Undefined unless a new service writes to the data of an orphan at the same path, as after a rename. The two must never run at once,
+ * because two database servers destroy one directory.
+ */
+export function describeRename(orphans: readonly TaskSpec[], created: readonly TaskSpec[]): string | undefined {
+  const places = writtenPlacesOf(created);
+  for (const { owner, target, volume } of writtenPlacesOf(orphans)) {
+    const next = places.find((one) => one.volume === volume && one.target === target);
+    if (next !== undefined)
+      return `${owner.service} is no longer in the project, but still writes to the data that the new service ${next.owner.service} mounts at ${target}; if it was renamed, add --remove-orphans, and otherwise first run task-org stop ${owner.task}`;
+  }
+  return undefined;
+}
+
 const copyAdvice = (task: string, path: string): string =>
   `to keep using it, first copy it out with task-org volume cp ${quoteWord(`${task}:${path}`)} DIR, and afterwards back in`;
 
