@@ -63,6 +63,13 @@ describe.skipIf(lacks('soak', 'lab')).each(DRIVERS)("a container's own files on 
     if (driver === 'overlay2') await inside('test ! -e /bin/wget');
   }
 
+  async function shutDown(host: number): Promise<void> {
+    const program = [process.execPath, peerProgram(), '--data-dir', join(lab.homeInside, 'task-org')];
+    await lab.run(host, [...program, '--shutdown'], { timeoutMs: WAIT_MS });
+    await lab.flush(host);
+    await lab.kill(host);
+  }
+
   beforeAll(async () => {
     await lab.up();
     await Promise.all([...HOSTS.map((host) => lab.loadImage(host, busyboxImage())), cluster.form()]);
@@ -109,13 +116,21 @@ describe.skipIf(lacks('soak', 'lab')).each(DRIVERS)("a container's own files on 
 
   it('go along when their machine shuts down', async () => {
     const { host } = place;
-    const program = [process.execPath, peerProgram(), '--data-dir', join(lab.homeInside, 'task-org')];
-    const shutDown = async (): Promise<void> => {
-      await lab.run(host, [...program, '--shutdown'], { timeoutMs: WAIT_MS });
-      await lab.kill(host);
-    };
     const others = HOSTS.filter((one) => one !== host);
-    await expectKeptThrough('shutdown', shutDown, others);
+    await expectKeptThrough('shutdown', () => shutDown(host), others);
+    await cluster.restore(host);
+    await expect.poll(() => names(host), POLL).toBe('');
+  });
+
+  it('go along when all machines shut down at once, and the others return first', async () => {
+    const { host } = place;
+    const others = HOSTS.filter((one) => one !== host);
+    await expect.poll(() => sh(host, 'task-org cluster status'), POLL).toContain('3 of 3 voters');
+    const restartOthers = async (): Promise<void> => {
+      await Promise.all(HOSTS.map(shutDown));
+      await Promise.all(others.map((one) => cluster.restore(one)));
+    };
+    await expectKeptThrough('all', restartOthers, others);
     await cluster.restore(host);
     await expect.poll(() => names(host), POLL).toBe('');
   });

@@ -151,13 +151,16 @@ export class FileSaver {
     return { root, holders };
   }
 
-  /** The other machines that stay up. */
+  /** The other machines that stay up. If all shut down, any may be the first to return, and then gets the slot. */
   #takers(): NodeId[] {
     const { peer } = this.#ctx.driver;
     const state = peer.state();
-    const stays = (node: NodeId): boolean =>
-      node !== peer.self && peer.members().get(node)?.status === 'alive' && !isShuttingDown(state, node);
-    return [...state.peers.values()].flatMap(({ nodeId, witness }) => (!witness && stays(nodeId) ? nodeId : []));
+    const isOther = (node: NodeId): boolean => node !== peer.self && peer.members().get(node)?.status === 'alive';
+    const others = [...state.peers.values()].flatMap(({ nodeId, witness }) =>
+      !witness && isOther(nodeId) ? nodeId : [],
+    );
+    const staying = others.filter((node) => !isShuttingDown(state, node));
+    return staying.length > 0 ? staying : others;
   }
 
   #examine(container: string) {
