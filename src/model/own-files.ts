@@ -12,7 +12,12 @@ const DISPOSABLE =
   /^\/(dev|proc|run|sys|var\/(cache|lock|run))(\/|$)|\/(\.cache|__pycache__)(\/|$)|\.pid$|\/docker-init$|^\/\.dockerenv$|^\/etc\/(hostname|hosts|mtab|resolv\.conf)$/;
 const TEMPORARY = /^\/(tmp|var\/(log|tmp))(\/|$)/;
 /** Logs, and what entry points write at every start: accounts, the time zone, certificates and rendered templates. */
-const GENERATED = /\.log(\.\d+)?(\.gz)?$|^\/etc\/([^/]+|(ssl|pki)\/.*|.*\.(conf|cnf|ini))$/;
+const GENERATED = [
+  /\.log(\.\d+)?(\.gz)?$/,
+  /^\/etc\/(passwd|group|g?shadow|sub[ug]id)-?$/,
+  /^\/etc\/(timezone|localtime|machine-id|ld\.so\.cache|environment|crontab|mailname|aliases|[^/]*rc)$/,
+  /^\/etc\/((ssl|pki)\/.*|.*\.(conf|cnf|ini))$/,
+];
 const STANDARD = /^\/(bin|etc|home|lib|lib64|mnt|opt|root|sbin|srv|usr(\/(bin|lib|local|sbin|share))?|var(\/lib)?)?$/;
 
 /** A cache, the state of a running process, or a file of the engine. No service misses it. */
@@ -23,7 +28,7 @@ export const isTemporary = (path: string): boolean => isDisposable(path) || TEMP
 
 /** Whether a regular file that has content is likely to hold data that nothing can make again. */
 export const looksLikeData = (path: string): boolean =>
-  !isTemporary(path) && (!GENERATED.test(path) || evidenceFor(path).length > 0);
+  !isTemporary(path) && (!GENERATED.some((pattern) => pattern.test(path)) || evidenceFor(path).length > 0);
 
 /** A volume at such a directory would hide the system files of every later image. */
 export const isStandardDirectory = (path: string): boolean => STANDARD.test(path);

@@ -38,6 +38,10 @@ it.each(['/tmp/settings', '/var/log/a', '/app/a.log', '/etc/passwd', '/etc/nginx
   async (path) => expect(await search([path])).toEqual({ hasFiles: true, dataPaths: [] }),
 );
 
+it('counts an unknown file in /etc as data', async () => {
+  expect((await search(['/etc/settings'])).dataPaths).toEqual(['/etc/settings']);
+});
+
 it('takes an empty file along, but does not count it as data', async () => {
   expect(await search(['/app/.installed'], '')).toEqual({ hasFiles: true, dataPaths: [] });
 });

@@ -5,11 +5,11 @@ import type { Log } from '#ports/log.ts';
 import type { MachineCheck } from '#ports/machine-check.ts';
 import type { MayExpire } from '#services/local-expiry.ts';
 
-/** For a container without data. It holds little else than its log. */
-const KEEP_MS = 86_400_000;
+/** For a container in which nothing looks like data. As long as the trash keeps things. */
+const KEEP_MS = 7 * 86_400_000;
 const MAX_PATHS = 3;
 
-/** Reports `taskorg-branch-*` containers that hold data as a fault, which affects no task, and removes the others after a day. */
+/** Reports `taskorg-branch-*` containers that hold data as a fault, which affects no task, and removes the others after a week. */
 export function branchExpiry(deps: {
   readonly containers: BranchContainers;
   readonly hasEngine: () => boolean;

@@ -4,7 +4,7 @@ import type { KeptContainer } from '#ports/container-layers.ts';
 import { EXAMINE_MS, type FilesContext } from './context.ts';
 import { awaitsStart, containerFiles, filesFor } from './core.ts';
 
-// The stopped containers whose slot has gone to another machine. One with data is removed only if a later container has its files.
+// The stopped containers whose slot has gone to another machine. One with files is removed only if a later container has its files.
 
 export function leftContainers({ driver: { peer }, layers }: FilesContext): KeptContainer[] {
   return (layers()?.kept() ?? []).filter(({ replica }) => hasLeftMachine(peer.state(), peer.self, replica));
@@ -27,7 +27,9 @@ export async function giveUp(ctx: FilesContext, { id, replica }: KeptContainer):
   const set = dataSetOf(task.spec.name, replica.slot);
   if (filesFor(state, set)?.container === id) return;
   const isDelivered = containerFiles.get(state, set)?.delivered.includes(id) === true;
-  const paths = isDelivered ? [] : (await layers.examine(id, AbortSignal.timeout(EXAMINE_MS))).dataPaths;
-  await layers.release(id, paths.length > 0 ? 'branch' : 'removed');
-  if (paths.length > 0) ctx.log.warn({ set, container: id, paths }, 'a container with data is kept as a branch');
+  const found = isDelivered ? undefined : await layers.examine(id, AbortSignal.timeout(EXAMINE_MS));
+  // What looks like data is a guess, so other files stay too, until the branch expires.
+  await layers.release(id, found?.hasFiles ? 'branch' : 'removed');
+  if (found?.dataPaths.length)
+    ctx.log.warn({ set, container: id, paths: found.dataPaths }, 'a container with data is kept as a branch');
 }

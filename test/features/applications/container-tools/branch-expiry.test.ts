@@ -30,12 +30,12 @@ const NOTICE = expect.objectContaining({
   cause: expect.stringContaining('/srv/data, which are kept in the stopped container written'),
 });
 
-it('removes a container without data after a day, and never one with data, which it reports at once', async () => {
+it('removes a container without data after a week, and never one with data, which it reports at once', async () => {
   const on = machine(0);
-  expect(await on(0.5)).toEqual([NOTICE, 'empty', 'written']);
-  for (const day of [1, 14, 4000]) expect(await on(day)).toEqual([NOTICE, 'written']);
+  expect(await on(6.5)).toEqual([NOTICE, 'empty', 'written']);
+  for (const day of [7, 14, 4000]) expect(await on(day)).toEqual([NOTICE, 'written']);
 });
 
 it('removes nothing by a clock that may be wrong', async () => {
-  for (const day of [2, 400]) expect(await machine(0, false)(day)).toEqual([NOTICE, 'empty', 'written']);
+  for (const day of [8, 400]) expect(await machine(0, false)(day)).toEqual([NOTICE, 'empty', 'written']);
 });
