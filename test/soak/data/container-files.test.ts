@@ -2,6 +2,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { nodeName } from '#chaos/scenario/fleet.ts';
+import { launchPeer } from '#chaos/scenario/host-peer.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '#chaos/scenario/hosts/image.ts';
 import { until } from '#chaos/scenario/until.ts';
 import { OurCluster } from '#test/bench/ours.ts';
@@ -128,7 +129,10 @@ describe.skipIf(lacks('soak', 'lab')).each(DRIVERS)("a container's own files on 
     await expect.poll(() => sh(host, 'task-org cluster status'), POLL).toContain('3 of 3 voters');
     const restartOthers = async (): Promise<void> => {
       await Promise.all(HOSTS.map(shutDown));
-      await Promise.all(others.map((one) => cluster.restore(one)));
+      for (const one of others) {
+        await lab.start(one);
+        await launchPeer(lab, one, { witness: false });
+      }
     };
     await expectKeptThrough('all', restartOthers, others);
     await cluster.restore(host);
