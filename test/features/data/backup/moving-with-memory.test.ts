@@ -59,7 +59,12 @@ function machine(parts: readonly DataPart[]) {
       self,
       facts: () => new Map(),
       replicas: () => [{ taskId: replica.taskId, slot: 0, generation, state }],
-      state: () => ({ tasks: new Map([[replica.taskId, task]]), dataSets: new Map(), tables: new Map() }),
+      state: () => ({
+        tasks: new Map([[replica.taskId, task]]),
+        dataSets: new Map(),
+        tables: new Map(),
+        peers: new Map(),
+      }),
     },
     runtime: () => runtime,
     blobs: {
