@@ -75,8 +75,13 @@ export function describeRename(orphans: readonly TaskSpec[], created: readonly T
   return undefined;
 }
 
-const copyAdvice = (task: string, path: string): string =>
-  `to keep using it, first copy it out with task-org volume cp ${quoteWord(`${task}:${path}`)} DIR, and afterwards back in`;
+/** `volume cp` reads the newest backup, which has every write only once the task has stopped. */
+const copyOut = (task: string, path: string): string =>
+  `task-org stop ${task} && sudo task-org volume cp -a ${quoteWord(`${task}:${path}/.`)} DIR`;
+
+const copyAdvice = (from: string, path: string, to: string, target: string): string =>
+  `to keep using it, run ${copyOut(from, path)} && task-org up --no-start --yes && ` +
+  `sudo task-org volume cp -a DIR/. ${quoteWord(`${to}:${target}`)} && task-org up -d`;
 
 /** Names the data that `old` had, and says how to go on using it. */
 function describeData({ volumes, binds }: DataChange, old: Place, next: Place): string {
@@ -87,8 +92,8 @@ function describeData({ volumes, binds }: DataChange, old: Place, next: Place): 
     return `the data of the volume ${name}; to keep using it, set name: ${name} on the new volume in the Compose file`;
   const bind = binds[volume];
   if (bind !== undefined)
-    return `what the application wrote to the bind ${bind}, which is in the cluster and not in that folder; to keep using it, keep that path, or first copy it into the project with task-org volume cp ${quoteWord(`${owner.task}:${target}`)} DIR`;
-  return `the data of ${name === undefined ? label(old) : `the volume ${name}`}; ${copyAdvice(owner.task, target)}`;
+    return `what the application wrote to the bind ${bind}, which is in the cluster and not in that folder; to keep using it, keep that path, or first copy it into the project with ${copyOut(owner.task, target)}`;
+  return `the data of ${name === undefined ? label(old) : `the volume ${name}`}; ${copyAdvice(owner.task, target, next.owner.task, next.target)}`;
 }
 
 /** A mount gets another volume than it had, or a new volume appears while another one is given up. */
@@ -127,7 +132,7 @@ function leftImageVolumes({ before, after, services, imageVolumes }: DataChange)
       imageVolumes.get(task)?.includes(imageVolumeAt(next.target).name) &&
       !placesOf(before).some((old) => isSamePlace(old, next));
     return wasOfImage
-      ? `${label(next)} would start without the data of its image's volume; ${copyAdvice(task, next.target)}`
+      ? `${label(next)} would start without the data of its image's volume; ${copyAdvice(task, next.target, task, next.target)}`
       : [];
   });
   const added = after.filter(({ service }) => !before.some((old) => old.service === service));
@@ -139,7 +144,7 @@ function leftImageVolumes({ before, after, services, imageVolumes }: DataChange)
       const next = added.find(isSuccessor);
       return next === undefined
         ? []
-        : `${next.service} would start without the data that ${old.service} has in its image's volumes; keep the name ${old.service}, or, ${copyAdvice(old.task, 'PATH')}`;
+        : `${next.service} would start without the data that ${old.service} has in its image's volumes; keep the name ${old.service}, or first mount named volumes there, which follow a rename`;
     });
   return [...hidden, ...renamed];
 }
