@@ -24,7 +24,7 @@ export function reusedVolumeWarnings(tasks: Iterable<Pick<TaskRecord, 'spec'>>, 
 export function hiddenVolumeWarnings(before: TaskRecord | undefined, { name, volumes }: TaskSpec): string[] {
   return (before?.imageVolumes ?? []).flatMap(({ path }) => {
     const volume = volumes.find((one) => cleanPath(one.path) === path);
-    if (volume === undefined) return [];
+    if (volume === undefined || before?.spec.volumes.some((one) => one.name === volume.name)) return [];
     return `${name}: the volume '${volume.name}' does not get the files that are in the image's volume ${path}. They are kept; to carry them over, run task-org volume cp ${name}:${path} DIR on the previous revision, and copy them back after the update`;
   });
 }
