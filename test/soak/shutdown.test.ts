@@ -148,6 +148,20 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a shutdown', { timeout: 400_00
       expect(written[i]?.filter((line) => !saved.has(line))).toEqual([]);
     }
   });
+
+  it('of one machine after another ends also on the last, whose writes wait for a majority', async () => {
+    const first = await hostOf('replicated');
+    await shutDown(first);
+    const last = await hostOf('replicated');
+    await until('the volume is in sync', WAIT_MS, async () => {
+      const { items } = await api().tasks();
+      return items.some(({ slots }) => slots[0]?.replication?.state === 'in-sync');
+    });
+    for (const host of HOSTS.filter((one) => one !== first && one !== last)) await shutDown(host);
+    await shutDown(last);
+    await boot(...HOSTS);
+    for (const name of NAMES) await expectAllWrites(name);
+  });
 });
 
 it.skipIf(lacks('soak', 'linux'))(

@@ -109,7 +109,9 @@ export class MountReconciler {
     const isUsed =
       volume?.active !== undefined || ownerOf(state, set)?.task.spec.replication !== undefined || prepared.has(set);
     const isWanted = holder !== undefined && (starting.has(set) || (volume !== undefined && isUsed));
-    tracked.unwantedSince = isWanted ? undefined : (tracked.unwantedSince ?? clock.mono());
+    // The last machine to shut down keeps its slots, and has no majority that could drop the absent copies.
+    const isStaying = isWanted && !driver.peer.isStoppingTasks();
+    tracked.unwantedSince = isStaying ? undefined : (tracked.unwantedSince ?? clock.mono());
     const unwantedMs = clock.mono() - (tracked.unwantedSince ?? Number.POSITIVE_INFINITY);
     const isStuck = mount.status.stalledMs > STALLED_MS && unwantedMs > tracked.graceMs + KILL_AFTER_GRACE_MS;
     // The stop may still wait for a backup that hangs on this volume. Without the kill, the task would see the abort's I/O errors.
