@@ -1,7 +1,7 @@
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { createHostMetrics } from '#adapters/host/host-metrics.ts';
 
 const GIB = 2 ** 30;
@@ -136,7 +136,13 @@ describe('host facts', () => {
     put('sys/class/drm/card0/device/device', '0x5917');
     put('bin/lspci', '#!/bin/sh\necho "00:02.0 VGA compatible controller: Intel Corporation UHD Graphics 620"\n');
     put('bin/sensors', '#!/bin/sh\necho "Core 0:  +47.0°C"\n');
-    for (const name of ['lspci', 'sensors']) chmodSync(join(root, 'bin', name), 0o755);
+    // The library would ask lspci only about the cards in this machine's own /sys.
+    put('no-sys.cjs', "require('node:fs/promises').readdir = () => Promise.reject(new Error('no /sys'));");
+    const { execPath } = process;
+    put('bin/node', `#!/bin/sh\nexec '${execPath}' --require '${join(root, 'no-sys.cjs')}' "$@"\n`);
+    process.execPath = join(root, 'bin/node');
+    onTestFinished(() => void Object.assign(process, { execPath }));
+    for (const name of ['lspci', 'sensors', 'node']) chmodSync(join(root, 'bin', name), 0o755);
     const metrics = host();
     const facts = async () => [(await metrics.load()).temperatureC, (await metrics.describe()).resources.gpus[0]?.name];
     await expect.poll(facts).toEqual([47, 'Intel 0x5917 (UHD Graphics 620)']);
