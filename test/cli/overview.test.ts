@@ -125,6 +125,9 @@ it('status says when each stack would be back, by its slowest task, and lists th
     on('b', 'z', 9000),
     on('b', 'z', 12_000),
     on('c', 'x', 50_000),
+    ...['x', 'y'].map(
+      (stack) => ({ ...on('away', stack, 60_000), slots: [{ error: '', waitsFor: 'away' }] }) as TaskView,
+    ),
   ];
   expect(status(true, 'alive', items).failover).toEqual([
     {

@@ -71,7 +71,9 @@ function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'fai
   const timesOf = (tasks: readonly TaskView[], msOf: (task: TaskView) => number | undefined): StackTime[] =>
     stackTimes(tasks.flatMap((task) => (msOf(task) ? { name: task.stack ?? task.name, ms: msOf(task) ?? 0 } : [])));
   const queued = timesOf(items, ({ readyInMs }) => readyInMs);
-  const onOneMachine = items.filter(({ stack, slots }) => stack !== undefined && slots.length === 1);
+  const onOneMachine = items.filter(
+    ({ stack, slots }) => stack !== undefined && slots.length === 1 && !slots[0]?.waitsFor,
+  );
   const failover = [...Map.groupBy(onOneMachine, ({ node }) => node)]
     .map(([node, tasks]) => ({
       node,

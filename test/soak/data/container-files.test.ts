@@ -79,7 +79,8 @@ describe.skipIf(lacks('soak', 'lab')).each(DRIVERS)("a container's own files on 
     await inside('mkdir -p /tmp /srv; mkdir -m 750 /srv/data; chown 7 /srv/data; echo note >/tmp/note; rm /bin/wget');
   }, 300_000);
   afterEach(async ({ task }) => {
-    if (task.result?.state === 'fail') process.stdout.write(await sh(otherHost(), 'task-org why app || true'));
+    const host = HOSTS.find((one) => lab.isUp(one)) ?? 1;
+    if (task.result?.state === 'fail') process.stdout.write(await sh(host, 'task-org why app || true'));
   });
   afterAll(async () => {
     cluster.close();
