@@ -18,7 +18,7 @@ chmod +x cgi-bin/add; exec httpd -f -p ${port}`;
 
 /** Passes only in Docker's own container. */
 const ONLY_UNDER_DOCKER = {
-  test: 'test -e /tmp/original',
+  test: 'test -e /dev/shm/original',
   interval: '1s',
   retries: 1000,
 };
@@ -49,7 +49,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))('a mo
     const file = JSON.stringify({ services: { web }, volumes: { data: {} } });
     return sh(
       project,
-      `cat >compose.yaml <<'END'\n${file}\nEND\ndocker compose up -d; docker compose exec -T web touch /tmp/original`,
+      `cat >compose.yaml <<'END'\n${file}\nEND\ndocker compose up -d; docker compose exec -T web touch /dev/shm/original`,
     );
   }
 
