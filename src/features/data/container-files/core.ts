@@ -118,10 +118,11 @@ function removeUnused(change: Change): void {
 const FAILURES: readonly MoveCause['kind'][] = ['lost', 'unrenewed', 'not-running', 'cannot-run', 'disk-error'];
 const isPlanned = (cause: MoveCause | undefined): boolean => cause === undefined || !FAILURES.includes(cause.kind);
 
-/** The machine that had the slot before its present assignment, if the slot has left it by plan. */
-export function plannedPredecessor(task: TaskRecord, slot: number): NodeId | undefined {
-  const [present, previous] = task.decisions.filter((one) => one.slot === slot && one.what === 'assigned').reverse();
-  return isPlanned(present?.cause) ? (previous?.node ?? undefined) : undefined;
+/** The machines that had the slot before its latest assignment, newest first, as far back as it has moved by plan. */
+export function plannedPredecessors(task: TaskRecord, slot: number): NodeId[] {
+  const assignments = task.decisions.filter((one) => one.slot === slot && one.what === 'assigned').reverse();
+  const failover = assignments.findIndex(({ cause }) => !isPlanned(cause));
+  return assignments.slice(1, failover < 0 ? undefined : failover + 1).flatMap(({ node }) => node ?? []);
 }
 
 /** Whether the slot is assigned to a machine on which no replica of that assignment has started yet. */
@@ -138,10 +139,13 @@ export function isMovingAway(
 ): boolean {
   const { state } = slot;
   if (task.desired !== 'running') return false;
-  if (state.kind === 'closed') return state.node === view.self && !state.evacuate && isPlanned(state.cause);
+  // The slot may have moved on again while this replica stopped, as when several machines shut down.
+  const hasLeftByPlan = plannedPredecessors(task, slot.slot).includes(view.self);
+  if (state.kind === 'closed')
+    return (state.node === view.self || hasLeftByPlan) && !state.evacuate && isPlanned(state.cause);
   if (state.kind !== 'assigned') return false;
   if (state.node === view.self) return isShuttingDown(view.state, view.self);
-  return plannedPredecessor(task, slot.slot) === view.self && awaitsStart(view.facts, task, slot);
+  return hasLeftByPlan && awaitsStart(view.facts, task, slot);
 }
 
 /** These say where a task runs and how its data is protected. Docker knows none of them, and would keep the container. */

@@ -16,7 +16,7 @@ import { checker } from '#model/record-schemas.ts';
 import type { PreStartHook } from '#ports/replica-hooks.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
 import { ARCHIVE, commit, type FilesContext, METHOD_SAVE, metaOf, PART, SaveAnswer } from './context.ts';
-import { containerFiles, filesFor, plannedPredecessor, type SavedFiles, type Snapshot, settleFiles } from './core.ts';
+import { containerFiles, filesFor, plannedPredecessors, type SavedFiles, type Snapshot, settleFiles } from './core.ts';
 import { takesFilesAlong } from './saver.ts';
 
 // The machine that a slot comes to: gives its new container the saved files.
@@ -137,7 +137,7 @@ export class FileReceiver {
     const task = peer.state().tasks.get(taskId);
     const saved = filesFor(peer.state(), set);
     const unsaved = saved?.snapshot === undefined ? saved?.node : undefined;
-    const node = unsaved ?? (task && plannedPredecessor(task, slot));
+    const node = unsaved ?? (task && plannedPredecessors(task, slot)[0]);
     const isStored = saved?.snapshot !== undefined && saved.node === node;
     if (node === undefined || node === peer.self || isStored) return undefined;
     const options = { payload: encodeCbor({ taskId, slot }), timeoutMs: ASK_TIMEOUT_MS, signal: start.signal };

@@ -7,7 +7,7 @@ import {
   containerFilesCore,
   filesFor,
   isMovingAway,
-  plannedPredecessor,
+  plannedPredecessors,
   saveFiles,
   settleFiles,
 } from '#features/data/container-files/core.ts';
@@ -82,7 +82,16 @@ it.each([
   expect(isMoving()).toBe(isPlanned);
   run(because(assign('web', 0, 2, 'n2'), kind));
   expect(isMoving()).toBe(isPlanned);
-  expect(plannedPredecessor(task(), 0)).toBe(isPlanned ? N1 : undefined);
+  expect(plannedPredecessors(task(), 0)).toEqual(isPlanned ? [N1] : []);
+});
+
+it('saves the files of a replica whose slot has moved twice while it stopped', () => {
+  const { run, isMoving } = deployed();
+  run(admit('n3'), because(close('web', 0, 1), 'drain'), because(assign('web', 0, 2, 'n2'), 'drain'));
+  for (const step of [close('web', 0, 2), assign('web', 0, 3, 'n3')]) {
+    expect(run(because(step, 'drain'))).toBe(true);
+    expect(isMoving()).toBe(true);
+  }
 });
 
 it('saves the files of a replica that stops because its machine shuts down', () => {
