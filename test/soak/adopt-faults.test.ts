@@ -41,8 +41,8 @@ const service = (port: number) => ({
   stop_grace_period: '9m',
   ports: [`${port}:80`],
   volumes: ['./bind:/bind', 'data:/data'],
-  // Only Docker's own container has /tmp/original.
-  healthcheck: { test: 'test -e /tmp/original -o ! -e /data/unhealthy', interval: '3s', retries: 1000 },
+  // Docker's own container is always healthy.
+  healthcheck: { test: '! printenv TASKORG_GENERATION || test ! -e /data/unhealthy', interval: '3s', retries: 1000 },
 });
 
 const prefix = 'toadflt';
@@ -90,7 +90,7 @@ class Project {
       'while sleep 0.3; do for url; do n=$((n+1)); busybox timeout 3 busybox wget -Y off -qO- $url?$n; done; done';
     this.#client = await lab.spawn(CLIENT, `client-${this.name}`, ['sh', '-c', loop, 'sh', ...urls]);
     await this.moreWrites();
-    await this.sh(`docker exec ${this.name}-app-1 touch /tmp/original ${holds}`);
+    if (holds !== '') await this.sh(`docker exec ${this.name}-app-1 touch ${holds}`);
     await lab.flush(SOURCE);
   }
 

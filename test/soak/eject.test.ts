@@ -69,7 +69,7 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       }),
       member: box({ volumes: ['one:/a'], 'x-task-org': { replication: 'sync' } }),
       other: box({ volumes: ['one:/a', 'outer:/outer'], 'x-task-org': { replication: 'sync' } }),
-      unsaved: box({}),
+      unsaved: box({ 'x-task-org': { backup: 'off' } }),
     };
     await define('mix', { services, volumes: { one: {}, outer: { external: true } } });
     const fill =
@@ -97,7 +97,7 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       FIRST,
       'mix',
       `mkdir files conf linked disk; echo a >conf/a; echo b >conf/b; echo first >state.txt
-      task-org up --wait; ${each('task-org compose', fill)}; task-org compose exec -T listed sh -c 'echo second >/state'`,
+      docker volume create outer; task-org up --wait; ${each('task-org compose', fill)}; task-org compose exec -T listed sh -c 'echo second >/state'`,
     );
     const before = await sh(FIRST, 'mix', each('task-org compose', show));
     await sh(

@@ -225,12 +225,14 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       });
 
       it('the command that a failed adoption names shows the error', async () => {
-        await create('bad', { app: box({ restart: 'always', command: ['sh', '-c', 'cat /key && sleep 9999'] }) });
-        await sh('bad', 'echo k >key; docker cp key bad-app-1:/key; docker compose restart -t 0');
+        // A cache does not go along.
+        const command = ['sh', '-c', 'cat /.cache/key && sleep 9999'];
+        await create('bad', { app: box({ restart: 'always', command }) });
+        await sh('bad', 'mkdir .cache; echo k >.cache/key; docker cp .cache bad-app-1:/; docker compose restart -t 0');
         await expect(sh('bad', 'task-org adopt -y --wait-timeout 6s')).rejects.toThrow(
           'task-org compose -p bad logs shows why',
         );
-        expect(await sh('.', 'task-org compose -p bad logs')).toContain("can't open '/key'");
+        expect(await sh('.', 'task-org compose -p bad logs')).toContain("can't open '/.cache/key'");
       });
 
       it('a member of a group has its backups and files under the name of its service', async () => {
