@@ -42,7 +42,7 @@ const service = (port: number) => ({
   ports: [`${port}:80`],
   volumes: ['./bind:/bind', 'data:/data'],
   // Docker's own container is always healthy.
-  healthcheck: { test: '! printenv TASKORG_GENERATION || test ! -e /data/unhealthy', interval: '3s', retries: 1000 },
+  healthcheck: { test: 'test -z "$$TASKORG_GENERATION" -o ! -e /data/unhealthy', interval: '3s', retries: 1000 },
 });
 
 const prefix = 'toadflt';
