@@ -163,7 +163,7 @@ describe.skipIf(lacks('soak', 'lab')).each(DRIVERS)("a container's own files on 
     await sh(host, `task-org migrate app --to ${nodeName(host)}`);
     await untilReplaced();
     expect(await inside(`test ! -e ${ROWS} && echo none`)).toBe('none');
-    expect((await sh(host, `docker cp ${branch}:${ROWS} - | tar -xO`)).split('\n')).toEqual(written);
+    expect((await sh(host, `docker export ${branch} | tar -xO ${ROWS.slice(1)}`)).split('\n')).toEqual(written);
   });
 });
 

@@ -38,7 +38,8 @@ export function branchExpiry(deps: {
       return {
         affects: [],
         cause: `a service went on without its files in ${shortList(first.dataPaths, MAX_PATHS)}, which are kept in the stopped container ${first.name}`,
-        remedy: `save what you need with docker cp, then docker rm it${others}`,
+        // `docker cp` would mount the container's volumes, which may be on another machine by now.
+        remedy: `save its files with docker export -o files.tar ${first.name}, then docker rm it${others}`,
       };
     },
   };

@@ -27,6 +27,7 @@ function machine(firstDay: number, isClockTrusted = true) {
 }
 const NOTICE = expect.objectContaining({
   affects: [],
+  remedy: expect.stringContaining('docker export -o files.tar written'),
   cause: expect.stringContaining('/srv/data, which are kept in the stopped container written'),
 });
 
