@@ -186,6 +186,23 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
     expect(JSON.stringify(seen)).not.toContain('192.0.2.1');
   });
 
+  it('drops look-alikes of Remote-User', async () => {
+    const forged = { Remote_User: 'admin', 'remote.user': 'admin', REMOTE_GROUPS: 'admin' };
+    const { seen } = await ask('https://a.example/', undefined, { ...forged, api_key: 'k' });
+    expect(seen).toMatchObject({ api_key: 'k' });
+    expect(JSON.stringify(seen)).not.toContain('admin');
+  });
+
+  it('drops every look-alike for a name whose directives set a request header', async () => {
+    const directives = 'request_header X-Auth-User guest';
+    await load(sites.map((site) => (site.name === 'a.example' ? { ...site, directives } : site)));
+    onTestFinished(() => load(sites));
+    const forged = { 'X-Auth-User': 'admin', 'X-Auth_User': 'admin', 'x.auth.user': 'admin' };
+    const { seen } = await ask('https://a.example/', undefined, forged);
+    expect(seen).toMatchObject({ 'x-auth-user': 'guest' });
+    expect(JSON.stringify(seen)).not.toContain('admin');
+  });
+
   it("takes the client's address from trusted proxies only, and not what the client told them", async () => {
     await load(sites, ['127.0.0.8/30', '2001:db8::1']);
     onTestFinished(() => load(sites));

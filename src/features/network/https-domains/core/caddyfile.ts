@@ -74,17 +74,27 @@ function siteBlock(name: string, sites: readonly Site[], input: ProxyInput): str
   return [`https://${name} {`, '@task-org-get method GET', ...prefixes, rest, '}'].join('\n');
 }
 
+/** Directives that give the task a header, which it may trust. */
+const SETS_REQUEST_HEADER = /\b(forward_auth|request_header|header_up)\b/;
+
 /**
  * Returns JSON routes that go before all others, on both ports. A Caddyfile has no such place: it sorts a site's directives
  * by their kind, so a user's `redir` or `basic_auth` would come first.
  */
-export function firstRoutes({ thumbprint, trustedProxies }: ProxyInput): object[] {
+export function firstRoutes({ sites, thumbprint, trustedProxies }: ProxyInput): object[] {
   const challenge = {
     match: [{ path_regexp: { name: 'challenge', pattern: '^/\\.well-known/acme-challenge/([A-Za-z0-9_-]+)$' } }],
     handle: [{ handler: 'static_response', body: `{http.regexp.challenge.1}.${thumbprint}` }],
   };
-  // CGI, PHP and WSGI read `_` in a header's name as `-`.
-  const aliases = ['X_Forwarded*', 'X-Forwarded_*'];
+  // CGI, PHP and WSGI read `_` in a header's name as `-`, and PHP also `.`.
+  const aliases = ['X_Forwarded*', 'X.Forwarded*', 'X-Forwarded_*', 'X-Forwarded.*', 'Remote_*', 'Remote.*'];
+  const guarded = new Set(
+    sites.flatMap(({ name, directives = '' }) => (SETS_REQUEST_HEADER.test(directives) ? name : [])),
+  );
+  const everyAlias = {
+    match: [{ host: [...guarded] }],
+    handle: [{ handler: 'headers', request: { delete: ['*_*', '*.*'] } }],
+  };
   // A trusted proxy passes on what its own client claimed, and Caddy would keep that.
   const request = trustedProxies
     ? {
@@ -92,7 +102,11 @@ export function firstRoutes({ thumbprint, trustedProxies }: ProxyInput): object[
         set: { 'X-Forwarded-For': ['{http.vars.client_ip}'] },
       }
     : { delete: aliases };
-  return [...(thumbprint === undefined ? [] : [challenge]), { handle: [{ handler: 'headers', request }] }];
+  return [
+    ...(thumbprint === undefined ? [] : [challenge]),
+    ...(guarded.size === 0 ? [] : [everyAlias]),
+    { handle: [{ handler: 'headers', request }] },
+  ];
 }
 
 export function caddyfile(input: ProxyInput): string {
