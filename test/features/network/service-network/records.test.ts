@@ -5,9 +5,12 @@ import { createState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
 import { networkDocument } from '#cli/commands/task/network-options.ts';
 import { networkCore } from '#features/network/service-network/core/commands.ts';
-import { type ServiceReplica, serviceDirectory } from '#features/network/service-network/core/directory.ts';
+import {
+  addressesOf,
+  type ServiceReplica,
+  serviceDirectory,
+} from '#features/network/service-network/core/directory.ts';
 import { configOf, subnetOf, vipOf } from '#features/network/service-network/core/records.ts';
-import { addressesOf } from '#features/network/service-network/core/rules.ts';
 import type { Command } from '#model/commands.ts';
 import type { NodeFacts, ReplicaFact } from '#model/facts.ts';
 import { logIndex, nodeId, taskId } from '#model/ids.ts';

@@ -34,6 +34,9 @@ export interface ServiceReplica {
   readonly stopping?: true;
 }
 
+export const addressesOf = (replicas: readonly ServiceReplica[]): string[] =>
+  replicas.flatMap(({ address }) => address ?? []);
+
 export interface Service {
   readonly id: TaskId;
   readonly spec: TaskSpec;

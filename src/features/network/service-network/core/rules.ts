@@ -1,29 +1,24 @@
 import type { TaskId } from '#model/ids.ts';
 import { isCopy } from '#model/task-copy.ts';
-import { isIngress, isInternal, isOnLan } from '#model/task-network.ts';
+import { isInternal, isOnLan } from '#model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
 import { addressAt, contains, isIpv6, subnetAt, vipRange } from './addresses.ts';
-import type { Service, ServiceReplica } from './directory.ts';
+import { addressesOf, type Service } from './directory.ts';
 import { dockerNetworkId } from './docker-networks.ts';
 import { fixedAddressIndex } from './fixed-addresses.ts';
 import type { Topology } from './links.ts';
-import type { Chain, Ruleset } from './ruleset.ts';
+import { addPublishedPorts, type PortsInput } from './published-ports.ts';
+import { balance, type Chain, type Ruleset } from './ruleset.ts';
 import { countingChains, PROBE_COUNTERS } from './forwarding.ts';
 import { closingChains } from './closed-stacks.ts';
 
 // The nftables table of one cluster on one machine. README.md follows a packet through it.
 
-export interface RulesInput {
-  readonly topology: Topology;
-  readonly services: readonly Service[];
+export interface RulesInput extends PortsInput {
   /** Local addresses of tasks that are not in the facts: starting containers, and relays. */
   readonly starting: readonly { readonly taskId: TaskId; readonly address: string }[];
   /** On any machine. `network`: a `dockerNetworkId`. */
   readonly dockerContainers?: readonly { readonly network: string; readonly address: string }[];
-  /** Ingress ports that this machine has reserved, as `8080/tcp`. */
-  readonly ingress: ReadonlySet<string>;
-  /** Floating addresses that this machine has taken, with their devices once those are known. */
-  readonly floating: ReadonlyMap<string, string | undefined>;
   /** Local containers of removed tasks that had no way out, until they have stopped. */
   readonly stillInternal?: readonly string[];
   /** Those of them that belonged to a copy of a stack. */
@@ -31,10 +26,6 @@ export interface RulesInput {
   /** False until the DNS server listens on `GATEWAY_DNS_PORT`. */
   readonly redirectsDns: boolean;
 }
-
-export const portKey = (port: { host: number; protocol: string }): string => `${port.host}/${port.protocol}`;
-export const addressesOf = (replicas: readonly ServiceReplica[]): string[] =>
-  replicas.flatMap(({ address }) => address ?? []);
 
 export function buildRules(input: RulesInput): Ruleset {
   const members = new Set(input.topology.others.flatMap(({ address }) => (isIpv6(address) ? [] : address)));
@@ -188,12 +179,6 @@ function filterChains(topology: Topology): Record<string, Chain> {
   };
 }
 
-/** Round robin: each rule takes every n-th of the connections that reach it. */
-const balance = (targets: readonly string[]): string[] =>
-  targets.map(
-    (target, i) => `${i < targets.length - 1 ? `numgen inc mod ${targets.length - i} 0 ` : ''}dnat to ${target}`,
-  );
-
 function addServices({ chains, sets }: Ruleset, { services }: RulesInput): void {
   const elements = new Set<string>();
   for (const { vip, targets } of services) {
@@ -202,37 +187,6 @@ function addServices({ chains, sets }: Ruleset, { services }: RulesInput): void 
     elements.add(`${vip} : goto vip_${vip}`);
   }
   sets.set('vips', { type: 'ipv4_addr : verdict', elements });
-}
-
-function addPublishedPorts({ chains, sets }: Ruleset, { services, topology, ingress, floating }: RulesInput): void {
-  const elements = new Set<string>();
-  const floatingRules: string[] = [];
-  // The cluster's address is that of a managed task. It serves a port even where another program has it on this machine.
-  const clusterAddress = services.find(({ spec }) => spec.managed && floating.has(spec.address ?? ''))?.spec.address;
-  for (const { spec, vip, targets: replicas } of services) {
-    if (vip === undefined || (spec.ports.length === 0 && spec.address === undefined)) continue;
-    const all = addressesOf(replicas);
-    const local = all.filter((address) => contains(topology.subnet, address));
-    // A local replica sees the client's address. Without any replica, the VIP refuses the connection.
-    const targets = [local, all].find((list) => list.length > 0) ?? [vip];
-    const isClaimed = spec.address !== undefined && floating.has(spec.address);
-    if (isClaimed && isOnLan(spec)) floatingRules.push(`ip daddr ${spec.address} dnat to ${local[0] ?? vip}`);
-    for (const port of spec.ports) {
-      const { protocol, host, container } = port;
-      if (isClaimed && !isOnLan(spec) && port.hostIp === undefined)
-        floatingRules.push(
-          `ip daddr ${spec.address} ${protocol} dport ${host || container} dnat to ${local[0] ?? vip}:${container}`,
-        );
-      if (!isIngress(port)) continue;
-      const chain = `port_${protocol}_${host}`;
-      const rules = balance(targets.map((address) => `${address}:${container}`));
-      chains.set(chain, { rules: rules.map((rule) => `meta l4proto ${protocol} ${rule}`) });
-      if (ingress.has(portKey(port))) elements.add(`${protocol} . ${host} : goto ${chain}`);
-      if (clusterAddress) floatingRules.push(`ip daddr ${clusterAddress} ${protocol} dport ${host} goto ${chain}`);
-    }
-  }
-  chains.set('floating', { rules: floatingRules });
-  sets.set('ports', { type: 'inet_proto . inet_service : verdict', elements });
 }
 
 /** Enforced on the sender's machine, which knows a container before it starts. */

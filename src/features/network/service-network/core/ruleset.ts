@@ -20,6 +20,12 @@ export interface Ruleset {
   readonly counters?: readonly string[];
 }
 
+/** Round robin: each rule takes every n-th of the connections that reach it. */
+export const balance = (targets: readonly string[]): string[] =>
+  targets.map(
+    (target, i) => `${i < targets.length - 1 ? `numgen inc mod ${targets.length - i} 0 ` : ''}dnat to ${target}`,
+  );
+
 const kindOf = (set: NamedSet): string => (set.type.includes(':') ? 'map' : 'set');
 const onlyIn = (set: NamedSet, other: NamedSet | undefined): string[] =>
   [...set.elements].filter((element) => !other?.elements.has(element));

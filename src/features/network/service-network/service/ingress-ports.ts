@@ -7,7 +7,7 @@ import { createListenerSet, type Listener, listen } from '#services/listeners.ts
 import { relay } from '#services/relay.ts';
 import { isIpv6 } from '../core/addresses.ts';
 import type { Service } from '../core/directory.ts';
-import { portKey } from '../core/rules.ts';
+import { portKey } from '../core/published-ports.ts';
 import type { ClosedPort } from '../schemas.ts';
 import { attempt } from './programs.ts';
 import { relayUdp } from './udp-relay.ts';
