@@ -66,7 +66,8 @@ export function watchAllowList(
   const acceptsGrants = (): boolean => current.settings.allowFromCluster;
   return {
     file: configFile,
-    entries: () => allowListOf(peer.state(), peer.self, { allow: configured(), acceptsGrants: acceptsGrants() }),
+    entries: (grantee) =>
+      allowListOf(peer.state(), peer.self, { allow: configured(), acceptsGrants: acceptsGrants() }, grantee ?? 'peer'),
     configured,
     acceptsGrants,
     problem: () => problem,

@@ -51,7 +51,7 @@ export async function openApi(deps: {
     logs: deps.features.logs,
     images: images.operations,
     dataKeys,
-    admit: (spec) => admitSpec({ driver, dataKeys }, spec),
+    admit: (spec, options) => admitSpec({ driver, dataKeys }, spec, options),
     verify: async (spec) => {
       for (const feature of all) await feature.verifySpec?.(spec, taskNamed(driver.peer.state(), spec.name)?.spec);
     },

@@ -1,4 +1,5 @@
 import type { PeerDriver } from '#driver/peer-driver.ts';
+import type { Grantee } from '#model/host-access.ts';
 import type { PeerSettings } from '#model/config-schema.ts';
 import type { ClusterId } from '#model/ids.ts';
 import type { SupervisorLink } from '#ports/boot.ts';
@@ -31,7 +32,8 @@ export interface Departure {
 /** This machine's allow-list. It follows the configuration file and the grants in the records while the peer runs. */
 export interface AllowList {
   readonly file: string | undefined;
-  entries(): readonly string[];
+  /** What it allows the containers of `grantee`. Without one, what it allows the peer itself, as for an off-site target. */
+  entries(grantee?: Grantee): readonly string[];
   /** The settings `allow` and `allowFromCluster`. */
   configured(): readonly string[];
   acceptsGrants(): boolean;

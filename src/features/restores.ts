@@ -1,6 +1,7 @@
 import { chainRestore } from './compute/chains/restore.ts';
 import { stackFilesRestore } from './applications/compose/restore.ts';
 import { gitRestore } from './applications/git/restore.ts';
+import { grantRestore } from './applications/host-access/restore.ts';
 import { hostnameRestore } from './applications/container-tools/restore.ts';
 import { domainRestore } from './network/https-domains/restore.ts';
 import { clusterSettingsRestore } from './data/export/restore.ts';
@@ -14,9 +15,10 @@ export const featureRestores: FeatureRestores = async (client, exported, only, s
   const hostnames = hostnameRestore(client, exported);
   const domains = domainRestore(client, exported, only);
   const files = stackFilesRestore(client, exported, only && stacks);
-  if (only !== undefined) return [secrets, files, hostnames, domains];
+  const grants = grantRestore(client, exported, only, stacks);
+  if (only !== undefined) return [grants, secrets, files, hostnames, domains];
   const strategies = await strategyRestore(client, exported);
   const chains = chainRestore(client, exported, strategies.hasInstance);
   const settings = clusterSettingsRestore(client, exported);
-  return [strategies, chains, secrets, files, hostnames, domains, settings, gitRestore(client, exported)];
+  return [grants, strategies, chains, secrets, files, hostnames, domains, settings, gitRestore(client, exported)];
 };

@@ -85,7 +85,8 @@ export const ReplicaFactSchema = Closed({
 });
 export type ReplicaFact = TypeOf<typeof ReplicaFactSchema>;
 
-const HostPaths = Type.Array(Str(HOST_ACCESS_LIMITS.pathLength), { maxItems: HOST_ACCESS_LIMITS.paths });
+/** Up to version 14, at most 256. */
+const HostPaths = Type.Array(Str(HOST_ACCESS_LIMITS.pathLength), { maxItems: HOST_ACCESS_LIMITS.reportedPaths });
 const ShareReport = Closed({
   path: Str(HOST_ACCESS_LIMITS.pathLength),
   from: Type.Optional(Str(512)),

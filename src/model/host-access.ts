@@ -10,7 +10,38 @@ export const GRANT_PATTERN =
   '^(privileged|unconfined|engine-socket|host-(network|pid|ipc|uts|userns|cgroup)|cap:[A-Z_]+|/.*)$';
 export const GRANT_FORMS =
   '/PATH, /PATH:ro, privileged, engine-socket, unconfined, cap:NAME, host-network, host-pid, host-ipc, host-uts, host-userns, host-cgroup';
-export const HOST_ACCESS_LIMITS = { grants: 128, grantsPerRecord: 64, paths: 256, pathLength: 512 } as const;
+export const HOST_ACCESS_LIMITS = {
+  /** In the setting `allow`. */
+  grants: 128,
+  /** For one stack or lone task; and for every task, on one machine or on all. */
+  grantsPerRecord: 1000,
+  /** The same, as JSON. A command or a record of an export must fit in 64 KiB. */
+  grantBytes: 48 * 1024,
+  /** Stacks and lone tasks with grants of their own. */
+  grantees: 10_000,
+  /** Those that one stack writes, and the shares that a machine reports. */
+  paths: 256,
+  /** What a machine reports of its paths. Its facts must fit in 64 KiB. */
+  reportedPaths: 2048,
+  reportBytes: 32 * 1024,
+  pathLength: 512,
+} as const;
+
+/** Whom a grant is for: a stack, or a task that belongs to none. */
+export interface Grantee {
+  readonly kind: 'stack' | 'task';
+  readonly name: string;
+}
+
+/** A temporary copy uses the grants of its real stack. */
+export function granteeOf(spec: Pick<TaskSpec, 'name' | 'stack' | 'copyOf'>): Grantee {
+  const stack = spec.copyOf?.stack ?? spec.stack;
+  return stack === undefined ? { kind: 'task', name: spec.name } : { kind: 'stack', name: stack };
+}
+
+/** The words that name a grantee to `task-org allow`. */
+export const granteeFlags = (grantee: Grantee | undefined): string[] =>
+  grantee === undefined ? [] : [`--${grantee.kind}`, grantee.name];
 
 export interface HostAccess {
   /** In facts, only the `allow` setting. `hostAccessOf` adds what `task-org allow` has granted. */
@@ -105,7 +136,8 @@ export const allowCommand = (entries: readonly string[], ...words: string[]): st
   ['task-org', 'allow', ...words, ...new Set(entries)].map(quoteWord).join(' ');
 
 /** Holds for any machine, also one that has opted out. */
-export const allowAdvice = (entries: readonly string[]): string => `run on that machine: ${allowCommand(entries)}`;
+export const allowAdvice = (entries: readonly string[], grantee?: Grantee): string =>
+  `run on that machine: ${allowCommand(entries, ...granteeFlags(grantee))}`;
 
 /** The paths where a task may keep data on its machine. */
 export const writtenHostPaths = ({ binds = [] }: ContainerOptions): string[] =>

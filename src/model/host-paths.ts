@@ -94,7 +94,7 @@ export function isUnreported(machine: PathReport, path: string): boolean {
   const { access } = machine;
   if (access === null) return true;
   const isAllowed = missingGrants([`${path}:ro`], access?.allow).length === 0;
-  return isAllowed && access?.isPartial !== true && kindOn(machine, path) === undefined;
+  return isAllowed && kindOn(machine, path) === undefined;
 }
 
 /** Why an empty directory must not be created in place of a path; undefined if no machine has anything there. */

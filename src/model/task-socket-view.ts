@@ -13,7 +13,7 @@ export const SOCKET_VIEW_DOCUMENT_FIELDS = {
     Type.Union([Type.Boolean(), MountPaths], {
       expected: 'true, false, or a list of absolute paths',
       description:
-        "true: a read-only view of the cluster replaces the bind of Docker's socket; or the paths to mount it at. false: the real socket. By default the view, unless a machine allows the real one.",
+        "true: a read-only view of the cluster replaces the bind of Docker's socket; or the paths to mount it at. false: the real socket. By default the view, unless a machine allows every task the real one.",
     }),
   ),
 };

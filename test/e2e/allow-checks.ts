@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import type { TaskOrgClient } from '#entry/index.ts';
 import { stackFromText } from '#features/applications/compose/document.ts';
-import { allowNeeds, allowOnAll, readAllowLists } from '#features/applications/host-access/client.ts';
+import { allowNeeds, allowStack, readAllowLists } from '#features/applications/host-access/client.ts';
 import { ApiClient } from '#client/api-client.ts';
 import { cli, type TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 
@@ -17,11 +17,12 @@ interface Setup {
 export function allowTests({ cluster, tokens, remote }: Setup): void {
   const socket = (node: number) => new ApiClient({ host: `unix:${cluster.dataDir(node)}/api.sock` });
   const services = { web: { image: 'app', pid: 'host', volumes: ['/no such:/a:ro'] } };
-  const { tasks } = stackFromText({ name: 'grants', compose: JSON.stringify({ services }) });
+  const tasksOf = (name: string) => stackFromText({ name, compose: JSON.stringify({ services }) }).tasks;
+  const tasks = tasksOf('grants');
   const entries = ['host-pid', '/no such:ro'];
-  const plan = () =>
-    socket(1).json<{ blocked?: string }>('PUT', '/v1/stacks/grants', {
-      tasks: tasks.map(({ document }) => document),
+  const plan = (name = 'grants') =>
+    socket(1).json<{ blocked?: string }>('PUT', `/v1/stacks/${name}`, {
+      tasks: tasksOf(name).map(({ document }) => document),
       dryRun: true,
     });
 
@@ -31,9 +32,12 @@ export function allowTests({ cluster, tokens, remote }: Setup): void {
         const lists = await readAllowLists(socket(node));
         return lists.every(({ hasReported }) => hasReported) && lists[2]?.optedOut === true;
       });
-    expect((await plan()).blocked).toMatch(/ task-org allow --all host-pid '\/no such:ro'$/);
-    expect(await allowOnAll(socket(1), entries)).toContainEqual(expect.stringContaining('node3 has opted out'));
+    expect((await plan()).blocked).toMatch(/ task-org allow --all --stack grants host-pid '\/no such:ro'$/);
+    expect(await allowStack(socket(1), 'grants', entries, 'everywhere')).toContainEqual(
+      expect.stringContaining('node3 has opted out'),
+    );
     expect((await plan()).blocked).toBeUndefined();
+    expect((await plan('other')).blocked).toContain('no machine allows');
     const machines = [{ name: 'node3', optedOut: true, missing: entries }];
     expect(await allowNeeds(socket(1), tasks)).toEqual({ entries, missing: [], machines });
   });
@@ -51,7 +55,7 @@ export function allowTests({ cluster, tokens, remote }: Setup): void {
     await expect(remote(tokens.admin, 3).json('POST', '/v1/allow/remove', body)).rejects.toThrow('has opted out');
     await socket(3).json('POST', '/v1/allow/remove', { entries });
     await expect(socket(1).json('POST', '/v1/allow/remove', { entries })).rejects.toThrow('was not granted for node1');
-    await socket(1).json('POST', '/v1/allow/remove', { entries, all: true });
+    await socket(1).json('POST', '/v1/allow/remove', { entries, all: true, stack: 'grants' });
     expect((await plan()).blocked).toContain('no machine allows');
   });
 }

@@ -75,7 +75,7 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
 
   it('starts a task that waited for it', async () => {
     await ok(1, runOn('node2', 'waiter', '--pid', 'host'));
-    await shows(1, ['why', 'waiter'], /task-org allow --node node2 host-pid/);
+    await shows(1, ['why', 'waiter'], /task-org allow --node node2 --task waiter host-pid/);
     await ok(1, ['allow', '--node', 'node2', 'host-pid']);
     await runsOn(2, 'waiter');
   });
@@ -116,7 +116,7 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
     await shows(1, ['allow', 'ls'], /node2 +host-network +task-org allow --all \(opted out\)/);
     expect((await taskOrg(1, ['allow', '--node', 'node2', 'host-network'])).text).toContain('node2 has opted out');
     await ok(1, runOn('node2', 'owned', '--network', 'host'));
-    await shows(1, ['why', 'owned'], /run on that machine: task-org allow host-network/);
+    await shows(1, ['why', 'owned'], /run on that machine: task-org allow --task owned host-network/);
     expect(await shell(2, 'docker ps -aq -f name=taskorg-owned-')).toBe('');
     await ok(2, ['allow', 'host-network']);
     await runsOn(2, 'owned');

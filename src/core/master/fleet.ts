@@ -1,3 +1,4 @@
+import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '#model/ids.ts';
 import { unreservedNeed } from '#model/needs.ts';
@@ -6,7 +7,7 @@ import type { MemberView } from '../membership/types.ts';
 import { reserve } from '../scheduling/scheduling.ts';
 import type { Candidate } from '../scheduling/types.ts';
 import { isOfEpoch } from './recovery.ts';
-import { hostAccessOf } from '../state/host-grants.ts';
+import { grantedTo, hostAccessOf, OWN_GRANTS_VERSION } from '../state/host-grants.ts';
 import { mayBeRollingBack, trialMsOf } from '../state/restart-leases.ts';
 import type { FailoverWait, MasterContext } from './types.ts';
 
@@ -205,6 +206,7 @@ export function createFleet(): Fleet {
       if (peer.availability !== 'active' || peer.witness || facts.witness) return undefined;
       if (peer.maintenance !== undefined || !isOfEpoch(ctx, node)) return undefined;
       const { used, replicasOf } = fresh(node);
+      const hostAccess = hostAccessOf(ctx.state, facts);
       return {
         id: node,
         name: peer.name,
@@ -218,7 +220,11 @@ export function createFleet(): Fleet {
         room: facts.resources.room,
         gpus: facts.resources.gpus.length,
         devices: facts.resources.devices,
-        hostAccess: hostAccessOf(ctx.state, facts),
+        hostAccess,
+        ...(hostAccess &&
+          clusterSupports(ctx.state, OWN_GRANTS_VERSION) && {
+            grantedTo: (grantee) => grantedTo(ctx.state, node, hostAccess, grantee),
+          }),
         runtimes: facts.runtimes,
         images: facts.images,
         canFence: facts.canFence,

@@ -1,6 +1,6 @@
 import { clusterSupports } from '#model/cluster-version.ts';
 import { matchesConstraint, parseConstraint } from '#model/constraint.ts';
-import { isTimeZoneBind, missingGrants, requiredGrants } from '#model/host-access.ts';
+import { type Grantee, granteeOf, isTimeZoneBind, missingGrants, requiredGrants } from '#model/host-access.ts';
 import {
   creationObstacle,
   HOST_PATHS_VERSION,
@@ -21,6 +21,7 @@ import { needsShare, shareProblem } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { isCopy } from '#model/task-copy.ts';
+import { allowedOn } from '../scheduling/host-filters.ts';
 import type { Candidate, PlacementRequest } from '../scheduling/types.ts';
 import { hostAccessOf } from '../state/host-grants.ts';
 import { pinnedMachines } from '../state/host-pins.ts';
@@ -33,14 +34,15 @@ import type { MasterContext } from './types.ts';
 
 type View = Pick<MasterContext, 'state' | 'facts'>;
 
-export function pathReports({ state, facts }: View, isAlive: (id: NodeId) => boolean): PathReport[] {
+/** The machines as `grantee` sees them: one that does not allow it a path need not report that path. */
+export function pathReports({ state, facts }: View, isAlive: (id: NodeId) => boolean, grantee?: Grantee): PathReport[] {
   return [...state.peers.values()]
     .filter(({ witness }) => !witness)
     .map(({ nodeId, name }) => ({
       id: nodeId,
       name,
       isAlive: isAlive(nodeId),
-      access: facts.has(nodeId) ? hostAccessOf(state, facts.get(nodeId)) : null,
+      access: facts.has(nodeId) ? hostAccessOf(state, facts.get(nodeId), grantee) : null,
     }))
     .sort((a, b) => (a.name < b.name ? -1 : 1));
 }
@@ -55,8 +57,8 @@ export function withHostPaths(
   const { state } = view;
   if (requests.every(({ spec }) => spec.binds === undefined) || !clusterSupports(state, HOST_PATHS_VERSION))
     return requests;
-  const machines = pathReports(view, isAlive);
-  const isSpecial = (path: string): boolean => machines.some((machine) => kindOn(machine, path) === 'special');
+  const reports = pathReports(view, isAlive);
+  const isSpecial = (path: string): boolean => reports.some((machine) => kindOn(machine, path) === 'special');
   const setsByStack = new Map<string, PathUsers[]>();
   const usersOf = ({ name, stack }: TaskSpec): PathUsers | undefined => {
     if (stack === undefined) return undefined;
@@ -71,6 +73,7 @@ export function withHostPaths(
     if (plain.spec.binds === undefined) return plain;
     // A temporary copy has its machine already, and gets whatever that has at these paths.
     if (isCopy(plain.spec)) return { ...plain, pathProblems: new Map() };
+    const machines = pathReports(view, isAlive, granteeOf(plain.spec));
     const users = usersOf(plain.spec);
     const request = users === undefined || plain.pin !== undefined ? plain : withUsers(state, plain, users);
     const problemOn = (candidate: Candidate): string | undefined =>
@@ -94,7 +97,7 @@ function withUsers(state: ClusterState, request: PlacementRequest, users: PathUs
 }
 
 const suits = (spec: TaskSpec, candidate: Candidate): boolean =>
-  missingGrants(requiredGrants(spec), candidate.hostAccess?.allow).length === 0 &&
+  missingGrants(requiredGrants(spec), allowedOn(candidate, spec)).length === 0 &&
   spec.constraints.map(parseConstraint).every((one) => one.ok && matchesConstraint(one.constraint, candidate));
 
 /** The first service to be placed fixes the machine for all that share its paths, so the machine must suit them all. */

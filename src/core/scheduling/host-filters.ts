@@ -1,11 +1,16 @@
-import { allowAdvice, allowCommand, missingGrants } from '#model/host-access.ts';
+import { allowAdvice, allowCommand, granteeFlags, granteeOf, missingGrants } from '#model/host-access.ts';
 import { needsShare } from '#model/shares.ts';
-import type { Filter, Machine, Prepared } from './types.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
+import type { Candidate, Filter, Machine, Prepared } from './types.ts';
 
 // Scheduler filters for host resources: the machine must have the data, allow the access, and have the bound paths.
 
+export const allowedOn = ({ hostAccess, grantedTo }: Candidate, spec: TaskSpec): string[] => [
+  ...(hostAccess?.allow ?? []),
+  ...(grantedTo?.(granteeOf(spec)) ?? []),
+];
 const notAllowed = (slot: Prepared, { candidate }: Machine): string[] =>
-  missingGrants(slot.grants, candidate.hostAccess?.allow);
+  missingGrants(slot.grants, allowedOn(candidate, slot.spec));
 const sources = ({ spec }: Prepared): string[] => spec.binds?.map(({ source }) => source) ?? [];
 
 function describeWanted({ spec: { binds = [] } }: Prepared): string {
@@ -45,9 +50,11 @@ export const HOST_FILTERS: readonly Filter[] = [
     name: 'allow-list',
     passes: (slot, machine) => slot.grants.length === 0 || notAllowed(slot, machine).length === 0,
     reason: (slot, machine) => {
-      const { name, hostAccess } = machine.candidate;
+      const { name, hostAccess, grantedTo } = machine.candidate;
+      const grantee = grantedTo && granteeOf(slot.spec);
       const missing = notAllowed(slot, machine);
-      return `does not allow it; ${hostAccess?.acceptsGrants ? `run: ${allowCommand(missing, '--node', name)}` : allowAdvice(missing)}`;
+      const command = allowCommand(missing, '--node', name, ...granteeFlags(grantee));
+      return `does not allow it; ${hostAccess?.acceptsGrants ? `run: ${command}` : allowAdvice(missing, grantee)}`;
     },
     summary: (slot, one) => `${one ? 'does' : 'do'} not allow ${slot.grants.join(', ')}`,
   },

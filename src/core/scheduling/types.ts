@@ -4,7 +4,7 @@ import type { NodeId } from '#model/ids.ts';
 import type { Need, Room } from '#model/needs.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import type { HostAccess } from '#model/host-access.ts';
+import type { Grantee, HostAccess } from '#model/host-access.ts';
 import type { MachineFault } from '#model/machine-faults.ts';
 import type { ReplicaCause } from '#model/cause.ts';
 
@@ -23,7 +23,10 @@ export interface Candidate {
   readonly memoryBytes: number;
   readonly gpus: number;
   readonly devices: readonly string[];
+  /** Its `allow` holds for every task. */
   readonly hostAccess?: HostAccess | undefined;
+  /** What it allows one stack or task besides. Absent while the cluster has no such grants. */
+  readonly grantedTo?: (grantee: Grantee) => readonly string[];
   readonly runtimes: readonly string[];
   readonly images: readonly string[];
   readonly canFence: boolean;

@@ -4,6 +4,8 @@ import type { InvitationRecord, PeerRecord, TaskRecord } from '#model/records.ts
 import { addEvent, type DecisionDraft, decided, deletePeer, putPeer, putTask, withSlot } from './change.ts';
 import { CLUSTER_KEY, invitationKey, settingKey, VERSION_KEY } from './keys.ts';
 import { rememberName } from './peer-name.ts';
+import { migrateGrants } from './grant-migration.ts';
+import { OWN_GRANTS_VERSION } from './host-grants.ts';
 import { OK, refused } from './results.ts';
 import { forgetSavedAtShutdown } from './shutdown.ts';
 import type { Change, ClusterState, CommandOf } from './types.ts';
@@ -180,6 +182,7 @@ export function settingSet(change: Change, { key, value }: CommandOf<'setting.se
 function raiseVersion(change: Change, version: number): ApplyResult {
   if (change.state.cluster === undefined || !Number.isInteger(version) || version <= clusterVersion(change.state))
     return refused('stale', `the cluster is at version ${clusterVersion(change.state)}`);
+  if (version >= OWN_GRANTS_VERSION && !clusterSupports(change.state, OWN_GRANTS_VERSION)) migrateGrants(change);
   change.state.cluster = { ...change.state.cluster, version };
   change.puts.set(CLUSTER_KEY, change.state.cluster);
   change.puts.set(VERSION_KEY, version);

@@ -30,6 +30,7 @@ import { nextSpecVersion } from '#model/task-update.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { discardVolumesOf } from './replicated-volumes.ts';
 import { awaitFirstBackups, openTrash } from './trash.ts';
+import { granteeId, ownGrants } from './host-grants.ts';
 import { dropPins } from './host-pins.ts';
 import { SHARED_VOLUMES_SINCE, whySharedTaskStays } from '#model/shared-volumes.ts';
 import type { EndCause } from '#model/cause.ts';
@@ -286,6 +287,7 @@ export function taskRemove(change: Change, command: CommandOf<'task.remove'>, ca
   if (data) awaitFirstBackups(change, before);
   putTask(change, before, undefined);
   if (data) dropPins(change, name);
+  if (data && before.spec.stack === undefined) ownGrants.delete(change, granteeId({ kind: 'task', name }));
   if (data) discardVolumesOf(change, name);
   if (data) for (const set of dataSetsOf(change.state, name)) deleteDataSet(change, set);
   const reason = cause === undefined ? '' : endText(cause);

@@ -46,8 +46,8 @@ export interface ApiContext {
   ) => Promise<NodeId | null>;
   /** Pins the image that a spec's tag names now, or this machine's image `id`. `before`: the spec that it replaces. */
   readonly images: { resolve(spec: TaskSpec, before?: TaskSpec, id?: string): Promise<TaskSpec> };
-  /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. */
-  readonly admit: (spec: TaskSpec) => TaskSpec;
+  /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. A template's tasks get other names. */
+  readonly admit: (spec: TaskSpec, options?: { readonly isTemplate: boolean }) => TaskSpec;
   /** That of the request, in routes that store specs. */
   readonly permit?: Permit | undefined;
   /** Throws if a feature finds that a submitted spec cannot work. It may take a while. */

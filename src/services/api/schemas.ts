@@ -432,7 +432,13 @@ export const USAGE = {
 export const StatsView = Type.Object({ task: Type.String(), slot: Type.Number(), node: Type.String(), ...USAGE });
 export type StatsView = Static<typeof StatsView>;
 
-export const MissingGrants = Type.Array(Type.Object({ entry: Type.String(), nodes: Type.Array(Type.String()) }), {
+const MissingGrant = Type.Object({
+  entry: Type.String(),
+  nodes: Type.Array(Type.String()),
+  stack: Type.Optional(Type.String({ description: 'the stack to grant it to' })),
+  task: Type.Optional(Type.String({ description: 'or the task; with neither, it takes a grant for every task' })),
+});
+export const MissingGrants = Type.Array(MissingGrant, {
   description: 'allow-list entries that the tasks need, with the machines that lack them; absent if there are none',
 });
 export type MissingGrants = Static<typeof MissingGrants>;

@@ -27,6 +27,16 @@ function describe({ entry }: { entry: string }): string {
   return GRANTS[entry] ?? 'This Linux capability. Some, such as SYS_ADMIN, give full control of the machine.';
 }
 
+function describeUser({
+  stack,
+  task,
+  isForPeer,
+}: Partial<Record<'stack' | 'task', string | undefined>> & { isForPeer?: boolean }): string {
+  if (stack !== undefined) return `stack ${stack}`;
+  if (task !== undefined) return `task ${task}`;
+  return isForPeer ? 'the peer only' : 'every task';
+}
+
 const COLUMNS = { Entry: ({ entry }: { entry: string }) => <code>{entry}</code>, Grants: describe };
 
 /** What a plan needs of the allow-lists. It has a form of its own, so keep it outside other forms. */
@@ -37,11 +47,14 @@ export function AllowNeeds({ missing, onAllowed }: { missing: MissingGrants; onA
   const open = lacking.flatMap(({ name, optedOut }) => (optedOut ? [] : name));
   const entriesFor = (node?: string) =>
     missing.flatMap(({ entry, nodes }) => (!node || nodes.includes(node) ? entry : []));
+  const { stack, task } = missing[0] ?? {};
   const allow = async (form: FormData) => {
     const targets = form.has('all') ? [undefined] : open.filter((node) => form.has(`on ${node}`));
     if (targets.length === 0) throw new Error('Choose at least one machine.');
     const results = await Promise.all(
-      targets.map((node) => call<AllowResult>('POST', '/v1/allow', { node, all: !node, entries: entriesFor(node) })),
+      targets.map((node) =>
+        call<AllowResult>('POST', '/v1/allow', { node, all: !node, stack, task, entries: entriesFor(node) }),
+      ),
     );
     await onAllowed();
     return { warnings: results.flatMap(({ warnings }) => warnings) };
@@ -61,7 +74,7 @@ export function AllowNeeds({ missing, onAllowed }: { missing: MissingGrants; onA
       {open.length > 0 && (
         <div class="actions">
           <Action label="Allow" needs="admin" done="Allowed" run={allow}>
-            <p>Every task that an operator deploys on the chosen machines can then use:</p>
+            <p>On the chosen machines, {describeUser({ stack, task })} can then use:</p>
             <Table rows={missing} columns={COLUMNS} />
             <Check name="all" label="All machines, including those that join later" />
             {open.map((node) => (
@@ -100,13 +113,13 @@ export function AllowLists() {
     entries.map((one) => ({ ...one, optedOut, node: one.source === 'all' ? undefined : name })),
   );
   type Row = (typeof all)[number];
-  const id = ({ node, source, entry }: Row) => `${node} ${source} ${entry}`;
+  const id = (row: Row) => `${row.node} ${row.source} ${describeUser(row)} ${row.entry}`;
   const where = (row: Row): string => {
     const ignoring = query.items.flatMap(({ name, optedOut }) => (optedOut ? name : [])).join(', ');
     if (!row.node) return `all machines${ignoring && ` except ${ignoring}`}`;
     return `${row.node}${row.isIgnored ? ', which has opted out and ignores it' : ''}`;
   };
-  const remove = ({ entry, node, source, optedOut }: Row) => {
+  const remove = ({ entry, node, source, optedOut, stack, task }: Row) => {
     if (source === 'configuration') return <small>It is in the machine's configuration.</small>;
     if (node && optedOut) return <small>Only that machine can remove it.</small>;
     return (
@@ -114,7 +127,7 @@ export function AllowLists() {
         label="Remove"
         destructive
         done={`${entry} removed`}
-        run={() => call('POST', '/v1/allow/remove', { entries: [entry], node, all: !node })}
+        run={() => call('POST', '/v1/allow/remove', { entries: [entry], node, all: !node, stack, task })}
       >
         <p>
           Remove {entry} from {node ?? 'all machines'}? Containers that need it keep running, but cannot restart there.
@@ -129,7 +142,7 @@ export function AllowLists() {
         rows={[...new Map(all.map((row) => [id(row), row])).values()]}
         id={id}
         empty="No entries yet. A plan that needs a path or a privilege of a machine asks for it."
-        columns={{ ...COLUMNS, On: where, ...(can('admin') && { Actions: remove }) }}
+        columns={{ ...COLUMNS, For: describeUser, On: where, ...(can('admin') && { Actions: remove }) }}
       />
     </Card>
   );

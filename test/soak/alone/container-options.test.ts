@@ -45,7 +45,8 @@ it.skipIf(lacks('lab'))('container options, binds and secrets take effect', { ti
   await cluster.fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'docker', seed: 'test' });
   const cli = (...args: string[]) => cluster.cli(1, args);
   await cluster.cli(1, ['secret', 'create', 'db'], 'sesame');
-  expect.soft((await cli('run', '--privileged', BUSYBOX, 'true')).stderr).toContain('task-org allow --all privileged');
+  const refusal = await cli('run', '--privileged', BUSYBOX, 'true');
+  expect.soft(refusal.stderr).toMatch(/--name (\S+), .* task-org allow --all --task \1 privileged/);
 
   const command = [BUSYBOX, 'sh', '-c', 'echo hello | tee /media/note; exec sleep 1000000'];
   expect(

@@ -49,7 +49,7 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
 
   test('needs a grant, a volume and a directory of its own, and changes nothing without them', async () => {
     const refusal = async (...args: string[]) => (await cluster.cli(1, ['volume', ...args])).stderr;
-    expect(await refusal('mount', 'app:/data', inbox)).toContain(`task-org allow '${inbox}'`);
+    expect(await refusal('mount', 'app:/data', inbox)).toContain(`task-org allow --task app '${inbox}'`);
     await ok('allow', inbox, cluster.dataDir(1));
     expect(await refusal('mount', 'app:/etc', inbox)).toContain('at or below /data');
     expect(await refusal('mount', 'app:/data', join(cluster.dataDir(1), 'x'))).toContain('overlaps');

@@ -21,8 +21,9 @@ export const GIT_LIMITS = {
   files: 50_000,
   failedDigests: 20,
   questions: 20,
-  /** The entries of one stack's grant. */
-  access: 100,
+  /** The entries of one stack's grant; up to version 14, 100. As JSON, they fit in a command with the rest of its link. */
+  access: 1000,
+  accessBytes: 40 * 1024,
   /** A repository's variables and env files. They fit in a command with its other settings. */
   environmentBytes: 32 * 1024,
   reasonLength: 1024,

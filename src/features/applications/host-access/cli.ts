@@ -3,30 +3,52 @@ import { GRANT_FORMS } from '#model/host-access.ts';
 import { clientAction, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { type ListOptions, print, printList, printWarnings } from '#terminal/output.ts';
 import { changeAllowLists, readAllowLists } from './client.ts';
+import type { AllowListView } from './schemas.ts';
 
 interface ChangeOptions {
   readonly all?: boolean;
   readonly node?: string;
+  readonly stack?: string;
+  readonly task?: string;
   readonly format: string;
 }
 
 const SOURCES = { configuration: 'its configuration', machine: 'task-org allow', all: 'task-org allow --all' };
 const ADD_HELP = `\nEntries: ${GRANT_FORMS}\n${examples(
-  'task-org allow /srv/media:ro',
-  'task-org allow --all host-network cap:SYS_TIME',
-  'task-org allow --node node2 privileged',
+  'task-org allow --stack plex /srv/media:ro',
+  'task-org allow --all --task clock host-network cap:SYS_TIME',
+  'task-org allow --node node2 /mnt/usb',
 )}`;
+
+function describeUser({
+  stack,
+  task,
+  isForPeer,
+}: Pick<AllowListView['entries'][number], 'stack' | 'task' | 'isForPeer'>): string {
+  if (stack !== undefined) return `stack ${stack}`;
+  if (task !== undefined) return `task ${task}`;
+  return isForPeer ? 'the peer only' : 'every task';
+}
 
 function changeCommand(command: Command, action: 'add' | 'remove'): void {
   command
     .argument('<entries...>')
     .option('--all', 'on all machines that have not opted out, including those that are down or join later')
     .addOption(new Option('--node <node>', 'on that machine instead of this one').conflicts('all'))
+    .option('--stack <name>', 'only for this stack, instead of every task')
+    .addOption(new Option('--task <name>', 'only for this task, which belongs to no stack').conflicts('stack'))
     .addOption(formatOption('table, or json'));
   clientAction(command, async (client, entries: string[], { format, ...where }: ChangeOptions) => {
-    const { all = false, node } = where;
-    const result = await changeAllowLists(client, action, { entries, all, ...(node !== undefined && { node }) });
-    const done = `${action === 'add' ? 'allowed on' : 'removed from'} ${result.node ?? 'all machines'}`;
+    const { all = false, node, stack, task } = where;
+    const result = await changeAllowLists(client, action, {
+      entries,
+      all,
+      ...(node !== undefined && { node }),
+      ...(stack !== undefined && { stack }),
+      ...(task !== undefined && { task }),
+    });
+    const whom = (stack ?? task) === undefined ? '' : ` for ${describeUser(result)}`;
+    const done = `${action === 'add' ? 'allowed on' : 'removed from'} ${result.node ?? 'all machines'}${whom}`;
     print(format === 'json' ? JSON.stringify(result) : `${done}: ${result.entries.join(', ')}`);
     printWarnings(result.warnings);
   });
@@ -41,6 +63,7 @@ function listCommand(command: Command): void {
         { title: 'NODE', value: ({ node }) => node },
         { title: 'ENTRY', priority: 'key', value: ({ entry }) => entry },
         { title: 'SOURCE', value: ({ source, isIgnored }) => SOURCES[source] + (isIgnored ? ' (opted out)' : '') },
+        { title: 'FOR', value: describeUser },
       ],
       ({ entry }) => entry,
       options,
@@ -58,7 +81,7 @@ export function allowCommands(program: Command): void {
   const add = allow.command('add', { isDefault: true }).description("add entries to this machine's allow-list");
   changeCommand(add.addHelpText('after', ADD_HELP), 'add');
   const ls = allow.command('ls').alias('list').description('list the entries of every machine, with their source');
-  listCommand(ls.addHelpText('after', examples('task-org allow ls', 'task-org allow ls --filter node=node2')));
+  listCommand(ls.addHelpText('after', examples('task-org allow ls', 'task-org allow ls --filter stack=plex')));
   const rm = allow.command('rm').alias('remove').description('remove entries that were added; running containers stay');
-  changeCommand(rm.addHelpText('after', examples('task-org allow rm --all host-network')), 'remove');
+  changeCommand(rm.addHelpText('after', examples('task-org allow rm --all --stack plex host-network')), 'remove');
 }

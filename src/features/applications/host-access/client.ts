@@ -33,16 +33,19 @@ export async function readAllowLists(client: ApiClient): Promise<AllowListView[]
   }
 }
 
-/** What the tasks need of the allow-lists, and which machines lack it. */
+/** What the tasks of one stack need of the allow-lists, and which machines lack it. */
 export async function allowNeeds(
   client: ApiClient,
   tasks: readonly { readonly spec: TaskSpec }[],
 ): Promise<AllowNeeds> {
-  const lists = (await readAllowLists(client)).flatMap(({ name, isWitness, optedOut, entries }) =>
-    isWitness ? [] : { name, optedOut, allow: entries.flatMap(({ entry, isIgnored }) => (isIgnored ? [] : entry)) },
-  );
+  const stack = tasks[0]?.spec.stack;
+  const lists = (await readAllowLists(client)).flatMap(({ name, isWitness, optedOut, entries }) => {
+    const held = entries.filter((one) => !one.isIgnored && !one.isForPeer && one.task === undefined);
+    const forStack = (wanted?: string) => held.flatMap((one) => (one.stack === wanted ? one.entry : []));
+    return isWitness ? [] : { name, optedOut, common: forStack(), allow: [...forStack(), ...forStack(stack)] };
+  });
   // The peer chooses between the real socket and the socket view by the same rule.
-  const hasRealSocket = lists.some(({ allow }) => allow.includes('engine-socket'));
+  const hasRealSocket = lists.some(({ common }) => common.includes('engine-socket'));
   const entries = [
     ...new Set(tasks.flatMap(({ spec }) => requiredGrants(hasRealSocket ? spec : preferringView(spec)))),
   ];
@@ -54,13 +57,15 @@ export async function allowNeeds(
 }
 
 /** Describes the missing entries for a plan. Returns no lines if no machine lacks anything. */
-export const describeNeeds = ({ missing, machines }: AllowNeeds): string[] => [
+export const describeNeeds = ({ missing, machines }: AllowNeeds, stack: string): string[] => [
   ...machines.map((one) =>
     one.optedOut
-      ? `${one.name} has opted out; to allow the project there, run on that machine: ${allowCommand(one.missing)}`
+      ? `${one.name} has opted out; to allow the project there, run on that machine: ${allowCommand(one.missing, '--stack', stack)}`
       : `${one.name} does not allow ${one.missing.join(', ')}`,
   ),
-  ...(missing.length > 0 ? [`To allow that, run as an admin: ${allowCommand(missing, '--all')}`] : []),
+  ...(missing.length > 0
+    ? [`To allow that, run as an admin: ${allowCommand(missing, '--all', '--stack', stack)}`]
+    : []),
 ];
 
 /** Resolves once placement uses the change, and the live machines have examined the changed paths. */
@@ -76,9 +81,16 @@ export async function changeAllowLists(
   });
 }
 
-/** `allowOnAll` grants on all machines that have not opted out, and `allowHere` on the peer's machine. Both return warnings. */
-export const allowOnAll = async (client: ApiClient, entries: readonly string[]): Promise<string[]> =>
-  entries.length === 0 ? [] : (await changeAllowLists(client, 'add', { entries: [...entries], all: true })).warnings;
-export const allowHere = async (client: ApiClient, entries: readonly string[]): Promise<string[]> =>
-  entries.length === 0 ? [] : (await changeAllowLists(client, 'add', { entries: [...entries] })).warnings;
+/** Grants the entries to a stack, on the peer's machine or on all that have not opted out. Returns warnings. */
+export async function allowStack(
+  client: ApiClient,
+  stack: string,
+  entries: readonly string[],
+  where: 'here' | 'everywhere',
+): Promise<string[]> {
+  if (entries.length === 0) return [];
+  const request = { entries: [...entries], stack, all: where === 'everywhere' };
+  return (await changeAllowLists(client, 'add', request)).warnings;
+}
+
 export { isNetwork, mayHang, mayHangAt, mountOf } from './mount-table.ts';

@@ -4,6 +4,7 @@ import {
   allowAdvice,
   bindGrants,
   ENGINE_SOCKETS,
+  type Grantee,
   grantPath,
   isTimeZoneBind,
   missingGrants,
@@ -14,6 +15,7 @@ import { needsShare, shareProblem } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
 import { isCopy } from '#model/task-copy.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { expectOutside } from './data-directory.ts';
 import type { FoundPath } from './examine.ts';
 import { createDirectory, examine, reportShare } from './inspect.ts';
 
@@ -24,6 +26,13 @@ export const localPath = (source: string): string =>
 /** Says why a missing path must not be created for this start. Returns undefined if the path may be created. */
 export type CreationCheck = (bind: Bind) => Promise<string | undefined>;
 
+interface Machine {
+  /** The paths of the peer's data directory. */
+  readonly hidden?: readonly string[];
+  /** Whom the advice of a refusal names. */
+  readonly grantee?: Grantee | undefined;
+}
+
 /**
  * The machine's own check before every start, whatever the master decided. Returns the spec with symbolic links resolved.
  * Without `checkCreation`, nothing is created.
@@ -32,11 +41,12 @@ export async function enforceAllowList(
   spec: TaskSpec,
   allow: readonly string[],
   checkCreation?: CreationCheck,
+  { hidden = [], grantee }: Machine = {},
 ): Promise<TaskSpec> {
   const refuse = (missing: readonly string[], why = ''): void => {
     if (missing.length > 0)
       throw new TaskOrgError('invalid_input', `this machine does not allow ${missing.join(', ')}${why}`, {
-        hint: allowAdvice(missing),
+        hint: allowAdvice(missing, grantee),
       });
   };
   refuse(missingGrants(requiredGrants(spec), allow));
@@ -50,6 +60,7 @@ export async function enforceAllowList(
       continue;
     }
     const { path: source, kind } = await expectUsable(bind);
+    expectOutside(hidden, bind, source);
     if (source !== bind.source && !ENGINE_SOCKETS.includes(bind.source))
       refuse(await missingForTarget({ ...bind, source }, allow), `, to which ${bind.source} links`);
     // A copy of a stack gets an empty directory of its own instead.

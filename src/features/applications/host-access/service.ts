@@ -1,9 +1,18 @@
+import { resolve } from 'node:path';
 import { pathReports } from '#core/master/host-paths.ts';
-import { GRANTS_VERSION, grantsIndex } from '#core/state/host-grants.ts';
+import {
+  GRANTS_VERSION,
+  grantedTo,
+  granteeIn,
+  granteeWithId,
+  grantsIndex,
+  OWN_GRANTS_VERSION,
+  ownGrants,
+} from '#core/state/host-grants.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { HOST_ACCESS_LIMITS, type HostAccess, missingGrants, requiredGrants } from '#model/host-access.ts';
+import { granteeOf, HOST_ACCESS_LIMITS, type HostAccess, missingGrants, requiredGrants } from '#model/host-access.ts';
 import { creationObstacle, HOST_PATHS_VERSION, isUnreported, localDataPaths, overlaps } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import { needsShare, SHARES_VERSION, type ShareReport } from '#model/shares.ts';
@@ -11,11 +20,12 @@ import type { Bind, Share } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { dataDirectoryPaths, expectOutside, hideDataDirectory } from './data-directory.ts';
 import { watchDeadMounts } from './dead-mounts.ts';
 import { type CreationCheck, enforceAllowList, expectUsable } from './enforce.ts';
 import { OwnMounts } from './own-mounts.ts';
 import { allowRoutes, type IsLocalRequest } from './routes.ts';
-import { scanPaths } from './scan.ts';
+import { inScanOrder, scanPaths } from './scan.ts';
 import { shareFault, shareViews } from './share-problems.ts';
 import { answerSurvey, METHOD_INSPECT } from './survey.ts';
 
@@ -26,6 +36,8 @@ export { type MachinePaths, survey } from './survey.ts';
 export { OwnMounts };
 
 const SCAN_EVERY_MS = 1000;
+/** A report of many paths is renewed less often, by this much for each. */
+const SCAN_PAUSE_PER_PATH_MS = 2;
 /** Other machines look at a new task's paths in their next scan. */
 const REPORT_WAIT_MS = 5 * SCAN_EVERY_MS;
 const REPORT_POLL_MS = 100;
@@ -36,7 +48,7 @@ const SHARE_CHECK = { kind: 'share', everyMs: 5000, raiseAfterMs: 10_000 };
 export interface HostAccessService extends FeatureService {
   /** Returns the host access for this machine's facts. Before version 11, returns undefined if the machine allows nothing. */
   facts(): HostAccess | undefined;
-  /** Checks a spec as before any start, and returns it with its links resolved and its shares as binds. */
+  /** Checks a spec as before any start. Returns it with its links resolved, its shares as binds, and the data directory covered. */
   provide(spec: TaskSpec): Promise<TaskSpec>;
 }
 
@@ -47,13 +59,14 @@ export function createHostAccessService(
 ): HostAccessService {
   const { peer } = driver;
   const ownMounts = new OwnMounts(dataDir);
+  const allowedTo = (spec: TaskSpec): readonly string[] => allowList.entries(granteeOf(spec));
   const deadMounts = watchDeadMounts({
     specOf: (taskId) => peer.state().tasks.get(taskId)?.spec,
     pidOf: async (replicaId) => {
       const signal = AbortSignal.timeout(ENGINE_WAIT_MS);
       return await (await runtime('docker')?.access?.(replicaId, signal))?.pid(signal);
     },
-    canStart: (spec) => enforceAllowList(spec, allowList.entries()).then(Boolean, () => false),
+    canStart: (spec) => enforceAllowList(spec, allowedTo(spec)).then(Boolean, () => false),
     restart: (replicaId, reason) => driver.post({ type: 'runtime', event: { type: 'restart', replicaId, reason } }),
   });
   let found: Omit<HostAccess, 'allow'> = { paths: [] };
@@ -64,11 +77,15 @@ export function createHostAccessService(
   let stopped = false;
 
   async function scan(): Promise<void> {
-    const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
+    const specs = inScanOrder(peer.state().tasks.values());
+    timer = undefined;
     isScanning = true;
     const inDetail = clusterSupports(peer.state(), HOST_PATHS_VERSION);
     const index = grantsIndex(peer.state(), peer.self);
-    const { errors, shares, ...detail } = await scanPaths(specs, allowList.entries());
+    const { errors, shares, ...detail } = await scanPaths(specs, allEntries(), {
+      allowedTo,
+      ...(clusterSupports(peer.state(), OWN_GRANTS_VERSION) && { maxPaths: HOST_ACCESS_LIMITS.reportedPaths }),
+    });
     const failing = [...(await ownMounts.review(assignedShares)), ...(await deadMounts.review())];
     shareReports = [...failing, ...shares].slice(0, HOST_ACCESS_LIMITS.paths);
     const next = {
@@ -83,11 +100,23 @@ export function createHostAccessService(
       found = next;
       onHostChanged();
     }
-    if (needsScan()) timer = setTimeout(() => void scan(), SCAN_EVERY_MS);
+    const pauseMs = SCAN_EVERY_MS + SCAN_PAUSE_PER_PATH_MS * (detail.paths.length + detail.missing.length);
+    if (needsScan()) timer = setTimeout(() => void scan(), pauseMs);
+  }
+
+  /** What this machine allows anyone. */
+  function allEntries(): string[] {
+    const state = peer.state();
+    const settings = { allow: [], acceptsGrants: allowList.acceptsGrants() };
+    const own = [...ownGrants.all(state).keys()]
+      .sort()
+      .flatMap((id) => grantedTo(state, peer.self, settings, granteeWithId(id)));
+    return [...allowList.entries(), ...own];
   }
 
   const hasNewGrants = (): boolean => grantsIndex(peer.state(), peer.self) !== (found.grantsIndex ?? 0);
-  const needsScan = (): boolean => allowList.entries().length > 0 || hasNewGrants() || ownMounts.isInUse();
+  const needsScan = (): boolean =>
+    allowList.entries().length > 0 || ownGrants.all(peer.state()).size > 0 || hasNewGrants() || ownMounts.isInUse();
   const assignedShares = (): Share[] => assignedSpecs().flatMap(({ shares = [] }) => shares);
 
   function rescan(): void {
@@ -116,14 +145,18 @@ export function createHostAccessService(
     );
     if (isWrittenHere || (!readOnly && (spec.onNodeLoss === 'wait' || spec.mode === 'global'))) return undefined;
     const isAlive = (id: NodeId): boolean => peer.members().get(id)?.status === 'alive';
-    const others = () => pathReports({ state, facts: peer.facts() }, isAlive).filter(({ id }) => id !== peer.self);
+    const others = () =>
+      pathReports({ state, facts: peer.facts() }, isAlive, granteeOf(spec)).filter(({ id }) => id !== peer.self);
     const isPending = (): boolean => others().some((machine) => machine.isAlive && isUnreported(machine, source));
     await pollUntil(() => !isPending(), { everyMs: REPORT_POLL_MS, timeoutMs: REPORT_WAIT_MS });
     return creationObstacle(others(), source);
   }
 
   async function provide(given: TaskSpec, check?: CreationCheck): Promise<TaskSpec> {
-    const spec = await enforceAllowList(given, allowList.entries(), check);
+    const hidden = given.binds === undefined ? [] : await dataDirectoryPaths(dataDir);
+    const grantee = granteeIn(peer.state(), given);
+    const resolved = await enforceAllowList(given, allowedTo(given), check, { hidden, grantee });
+    const spec = await hideDataDirectory(resolved, dataDir, hidden);
     if (spec.shares === undefined) return spec;
     const binds = [...(spec.binds ?? [])];
     try {
@@ -144,7 +177,7 @@ export function createHostAccessService(
   /** Removing an entry stops no container, so this problem names the tasks that still use a removed entry. */
   function revokedProblem(): string[] {
     const names = assignedSpecs().flatMap((spec) =>
-      missingGrants(requiredGrants(spec), allowList.entries()).length > 0 ? spec.name : [],
+      missingGrants(requiredGrants(spec), allowedTo(spec)).length > 0 ? spec.name : [],
     );
     const shown = [...new Set(names)].sort().slice(0, MAX_NAMED_TASKS).join(', ');
     return shown === ''
@@ -156,7 +189,9 @@ export function createHostAccessService(
     onHostChanged();
     rescan();
   });
-  const unsubscribe = notices.subscribe(({ type }) => type === 'records-changed' && hasNewGrants() && rescan());
+  // Grants that come from an export or the trash do not change the index.
+  const isScanDue = (): boolean => hasNewGrants() || (timer === undefined && ownGrants.all(peer.state()).size > 0);
+  const unsubscribe = notices.subscribe(({ type }) => type === 'records-changed' && isScanDue() && rescan());
   if (needsScan()) rescan();
   return {
     facts,
@@ -171,12 +206,18 @@ export function createHostAccessService(
     routes: (app, api) => allowRoutes(app, api, allowList, isLocal),
     problems: () => [allowList.problem() ?? [], revokedProblem(), unreadable].flat(),
     onStream: (_from, method, payload, stream) =>
-      method === METHOD_INSPECT ? answerSurvey(payload, stream, allowList.entries()) : undefined,
+      method === METHOD_INSPECT ? answerSurvey(payload, stream, allowList.entries) : undefined,
     preStart: async (replica, { beforeRun }) => {
       const spec = await provide(replica.spec, (bind) => checkCreation(replica.spec, bind));
       // Fetching the image and the data can take long, and a share may be unmounted meanwhile.
       for (const bind of spec.binds?.filter(needsShare) ?? []) beforeRun?.(async () => void (await expectUsable(bind)));
       return { ...replica, spec };
+    },
+    // An early answer for the usual case. The machine that starts the task checks again, and follows links.
+    verifySpec: async ({ binds = [] }, before) => {
+      const added = binds.filter((bind) => !before?.binds?.some((one) => sameValue(one, bind)));
+      const hidden = added.length === 0 ? [] : [resolve(dataDir), ...(await dataDirectoryPaths(dataDir))];
+      for (const bind of added) expectOutside(hidden, bind);
     },
     onReplicaEvent: deadMounts.onEvent,
     onRemoved: () => ownMounts.unmountAll(),

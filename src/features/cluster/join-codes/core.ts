@@ -27,6 +27,7 @@ const BOOKKEEPING = new Set([
   'api-token',
   'audit',
   'host-grant',
+  'own-grant',
   'key-rotation',
 ]);
 

@@ -15,7 +15,7 @@ export function liveFolderCommands(volume: Command): void {
     if (task === undefined || path === undefined)
       throw new TaskOrgError('invalid_input', `${source}: expected TASK:PATH with an absolute path, as in web:/data`);
     const directory = await folders.realDirectory(resolve(given));
-    await folders.checkDirectory(client, directory);
+    await folders.checkDirectory(client, directory, { task });
     await folders.mountFolder(client, { task, path: posix.resolve(path), directory }, { newMode: 0o700 });
   });
 

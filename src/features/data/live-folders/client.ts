@@ -29,12 +29,16 @@ export const realDirectory = (path: string): Promise<string> =>
   fs.realpath(path).catch(async () => join(await realDirectory(dirname(path)), basename(path)));
 
 /** Throws unless the directory may become a live folder. */
-export async function checkDirectory(client: ApiClient, directory: string): Promise<void> {
+export async function checkDirectory(
+  client: ApiClient,
+  directory: string,
+  user: { readonly stack: string } | { readonly task: string },
+): Promise<void> {
   if (!client.isLocal)
     throw new TaskOrgError('refused', 'a live folder needs the peer of this machine', {
       hint: 'run this on a machine of the cluster, without --host or a context',
     });
-  await client.get(`${ROUTE}/check${queryString({ directory })}`);
+  await client.get(`${ROUTE}/check${queryString({ directory, ...user })}`);
 }
 
 /** Maps the relative path of each entry below `directory` to its version. Entries changed at or after `until` are left out. */

@@ -17,6 +17,11 @@ export type Access = Static<typeof Access>;
 
 const TARGET = { task: Type.String({ maxLength: 256 }), path: Path('in the task') };
 export const DirectoryQuery = Closed({ directory: Path("on the peer's machine") });
+export const CheckQuery = Closed({
+  ...DirectoryQuery.properties,
+  stack: Type.Optional(Type.String({ maxLength: 63, description: 'the stack whose grants count' })),
+  task: Type.Optional(Type.String({ maxLength: 128, description: 'or an existing task' })),
+});
 export const MountRequest = Closed({ ...DirectoryQuery.properties, ...TARGET });
 export type MountRequest = Static<typeof MountRequest>;
 

@@ -7,7 +7,7 @@ import { route } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
 import type { FeatureService, Leftover } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { DirectoryQuery, FILES, FolderView, METHOD_SERVE, MountRequest } from './model.ts';
+import { CheckQuery, DirectoryQuery, FILES, FolderView, METHOD_SERVE, MountRequest } from './model.ts';
 import type { ComposeFileOf } from './service/deletions.ts';
 import type { Folders } from './service/folders.ts';
 import { readFolders } from './service/list-file.ts';
@@ -28,8 +28,8 @@ export function createLiveFolderService(
       app.get('/live-folders', route('viewer', "The live folders of this peer's machine", answer), list);
       app.get(
         '/live-folders/check',
-        route('admin', 'Fail unless a directory may become a live folder', answer, { querystring }),
-        async ({ query }) => await (await open(api)).check(query.directory).then(list),
+        route('admin', 'Fail unless a directory may become a live folder', answer, { querystring: CheckQuery }),
+        async ({ query: { directory, ...user } }) => await (await open(api)).check(directory, user).then(list),
       );
       app.post(
         '/live-folders',

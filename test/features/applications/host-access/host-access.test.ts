@@ -228,7 +228,7 @@ describe('a path that cannot be examined', () => {
       await answerSurvey(
         encode([broken]),
         { write: (bytes: Uint8Array) => written.push(bytes), end() {} } as never,
-        allow,
+        () => allow,
       );
       return decode(Buffer.concat(written));
     };

@@ -334,13 +334,17 @@ describe('--import-binds', () => {
     const source = (disks: Disks) =>
       importSource(state, { name: 'shop', specs, path: '/srv/a' }, surveyOf(['/srv/a'], disks), undefined);
     const full: Disks = ['data', 'data', 'data'];
-    expect(() => expectSource(source(full), 'disk 1', () => true)).toThrow('several machines');
+    expect(() => expectSource(source(full), 'disk 1', () => true, 'shop')).toThrow('several machines');
     deploy(specs);
     put('app', 'n2');
-    expect(() => expectSource(source(full), 'disk 2', () => true)).not.toThrow();
-    expect(() => expectSource(source(full), 'disk 1', () => true)).toThrow('are on n2, not on this machine');
-    expect(() => expectSource(source(['data', 'down', 'data']), 'disk 1', () => true)).toThrow('does not answer');
-    expect(() => expectSource(source(full), 'disk 2', (service) => service === 'app')).toThrow('cron uses /srv/a too');
+    expect(() => expectSource(source(full), 'disk 2', () => true, 'shop')).not.toThrow();
+    expect(() => expectSource(source(full), 'disk 1', () => true, 'shop')).toThrow('are on n2, not on this machine');
+    expect(() => expectSource(source(['data', 'down', 'data']), 'disk 1', () => true, 'shop')).toThrow(
+      'does not answer',
+    );
+    expect(() => expectSource(source(full), 'disk 2', (service) => service === 'app', 'shop')).toThrow(
+      'cron uses /srv/a too',
+    );
     run(submit('outsider', { binds: [{ source: '/srv', target: '/srv', readOnly: true }] }));
     expect(source(full).obstacle).toContain('outsider');
   });

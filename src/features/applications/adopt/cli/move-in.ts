@@ -6,7 +6,7 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { printWarnings, shortId } from '#terminal/output.ts';
 import { type KeptBackup, loadProjectTools, type Prepared } from '#features/applications/compose/client.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
-import { allowHere, allowOnAll } from '#features/applications/host-access/client.ts';
+import { allowStack } from '#features/applications/host-access/client.ts';
 import { copyToSecondMachine } from '#features/applications/images/client.ts';
 import { deliverMounts, expectUnused } from '#features/data/project-volumes/client.ts';
 import { keepOwnFiles } from '../docker/container-files.ts';
@@ -116,9 +116,9 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
     // The file is private because it contains the containers' environment variables.
     await writeFile(generated.path, generated.text, { mode: 0o600, flag: 'wx', flush: true });
   }
-  printWarnings(await allowOnAll(client, plan.allow.missing));
+  printWarnings(await allowStack(client, name, plan.allow.missing, 'everywhere'));
   const live = plan.fates.flatMap(({ bind }) => (bind.chosen === 'live' ? bind.realPath : []));
-  printWarnings(await allowHere(client, live));
+  printWarnings(await allowStack(client, name, live, 'here'));
   await pullOrBuild(
     client,
     prepared.project,

@@ -86,9 +86,9 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
   );
   section('This works differently afterwards:', view.differences.slice(view.risks.length));
   const optedOut = view.allow.machines.filter((machine) => machine.optedOut);
-  section('Access that adopt allows on all machines, for any task:', [
+  section('Access that adopt grants to this stack, on all machines:', [
     ...view.allow.missing,
-    ...describeNeeds({ entries: [], missing: [], machines: optedOut }),
+    ...describeNeeds({ entries: [], missing: [], machines: optedOut }, view.project),
   ]);
   print('');
   if (view.clusterData !== 'none') print(CLUSTER_DATA[view.clusterData]);

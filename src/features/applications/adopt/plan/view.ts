@@ -231,11 +231,6 @@ async function differencesOf(plan: Plan, program: string): Promise<string[]> {
       draft,
       specs.map(({ name }) => name),
     ),
-    ...(plan.allow.missing.includes('engine-socket')
-      ? [
-          "other services that mount Docker's socket get the real one at their next up, unless they set socketView: true",
-        ]
-      : []),
     ...(hasData && !machines[0]?.canReplicate
       ? ['this machine cannot replicate volumes (see task-org doctor), so services with data wait for it if it fails']
       : []),

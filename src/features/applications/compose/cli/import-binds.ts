@@ -132,7 +132,7 @@ export async function planImports(
     const binds = specs.flatMap((spec) => spec.binds ?? []).filter((bind) => isWithin(bind.source, source.path));
     let one: BindImport = { ...source, sources: binds.map((bind) => bind.source), isMissing: local.kind === 'missing' };
     try {
-      expectSource(one, local.identity, isSelected);
+      expectSource(one, local.identity, isSelected, project.name);
       one = { ...one, bytes: await checkImportable(one.path, one.sources) };
     } catch (error) {
       if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
@@ -149,6 +149,7 @@ export function expectSource(
   { path, question, machine, identity, users }: ImportSource,
   localIdentity: string,
   isSelected: (service: string) => boolean,
+  stack: string,
 ): void {
   const refusal = (message: string, hint: string) => new TaskOrgError('refused', message, { hint });
   if (question !== undefined)
@@ -156,7 +157,7 @@ export function expectSource(
   if (machine !== undefined && identity === undefined)
     throw refusal(
       `the files of ${path} are on ${machine}, which does not answer or does not allow that path`,
-      `on ${machine}, run ${allowCommand([path])} and then this command`,
+      `on ${machine}, run ${allowCommand([path], '--stack', stack)} and then this command`,
     );
   if (machine !== undefined && identity !== localIdentity)
     throw refusal(`the files of ${path} are on ${machine}, not on this machine`, `run this command on ${machine}`);

@@ -67,7 +67,7 @@ export async function planLiveBinds(
       throw new TaskOrgError('invalid_input', `${source} cannot be live: it is no directory`, {
         hint: 'bind its directory instead',
       });
-    await folders.checkDirectory(client, directory);
+    await folders.checkDirectory(client, directory, { stack: project.name });
     const holding = draft.holdings.find((one) =>
       isWithin(source, one.path ?? one.importedFrom ?? one.adoptedFrom ?? '\0'),
     );

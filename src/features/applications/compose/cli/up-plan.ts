@@ -81,9 +81,12 @@ export function printPlan(plan: Preview, draft: StackDraft, images: ImagePlan, f
       mounts,
     );
   }
+  const stack = draft.tasks[0]?.spec.stack ?? '';
   const unchecked =
-    allow.length > 0 ? [`Unless the machines allow it already, run as an admin: ${allowCommand(allow, '--all')}`] : [];
-  const needs = plan.allowLists === undefined ? unchecked : describeNeeds(plan.allowLists);
+    allow.length > 0
+      ? [`Unless the machines allow it already, run as an admin: ${allowCommand(allow, '--all', '--stack', stack)}`]
+      : [];
+  const needs = plan.allowLists === undefined ? unchecked : describeNeeds(plan.allowLists, stack);
   if (needs.length > 0) print(['', ...needs].join('\n'));
   printWarnings(refusal);
 }

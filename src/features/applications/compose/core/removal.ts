@@ -4,6 +4,7 @@ import { dataSetsOf } from '#core/state/apply-data.ts';
 import { taskRemove } from '#core/state/apply-tasks.ts';
 import { addEvent, deleteDataSet, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
+import { granteeId, ownGrants } from '#core/state/host-grants.ts';
 import {
   activeVolume,
   discardVolume,
@@ -70,6 +71,7 @@ export const removeStack = defineCommand({
     if (trash !== undefined && exists && (data || trash.sets.length > 0))
       openEntry(change, { name, data, trash }, tasks);
     if (data) adoptions.delete(change, name);
+    if (data) ownGrants.delete(change, granteeId({ kind: 'stack', name }));
     // A restore from the trash continues that revision.
     if (change.trash === undefined) closeRevision(change, name);
     dropRevisions(change, name, data);

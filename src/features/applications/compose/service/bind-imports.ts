@@ -117,7 +117,7 @@ export function bindImportRoutes(app: Routes, api: ApiContext): void {
         throw new TaskOrgError('refused', `a stack can import at most ${MAX_IMPORTS} paths`);
       const specs = tasks.map((document) => parseTask({ ...api, admit: (spec) => spec }, document));
       const chosen = bindsOn === undefined ? undefined : findNode(peer, bindsOn);
-      const machines = await survey(api, paths);
+      const machines = await survey(api, name, paths);
       return { items: paths.map((path) => importSource(peer.state(), { name, specs, path }, machines, chosen)) };
     },
   );

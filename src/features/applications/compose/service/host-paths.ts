@@ -55,7 +55,7 @@ export async function planHostPaths(
     );
     return { warnings, blocked: undefined, choices: [] };
   }
-  const machines = await survey(api, paths);
+  const machines = await survey(api, stack, paths);
   const plan = decideHostPaths(peer.state(), specs, steps, machines, chosen);
   if (plan.blocked !== undefined && !dryRun) throw new TaskOrgError('refused', plan.blocked);
   return plan;

@@ -51,7 +51,7 @@ export async function planShares(api: ApiContext, specs: TaskSpec[], request: De
   const { peer } = api.driver;
   const paths = new Set(specs.flatMap(({ binds = [] }) => binds.filter(mayBeShare).map(({ source }) => source)));
   if (paths.size === 0 || !clusterSupports(peer.state(), SHARES_VERSION)) return { specs, warnings: [], shares: [] };
-  const machines = await survey(api, [...paths].slice(0, HOST_ACCESS_LIMITS.paths));
+  const machines = await survey(api, specs[0]?.stack ?? '', [...paths].slice(0, HOST_ACCESS_LIMITS.paths));
   const chosen = request.bindsOn === undefined ? undefined : findNode(peer, request.bindsOn);
   const isAdoptionPlan = request.dryRun && request.adoption !== undefined;
   return decideShares(

@@ -91,14 +91,19 @@ async function storedData(
 }
 
 /** Of the host paths that this deployment adds or drops, those in which a machine has files. */
-async function pathsWithFiles(api: ApiContext, before: readonly ServiceData[], after: readonly ServiceData[]) {
+async function pathsWithFiles(
+  api: ApiContext,
+  stack: string,
+  before: readonly ServiceData[],
+  after: readonly ServiceData[],
+) {
   const pathsOf = (services: readonly ServiceData[]): Set<string> =>
     new Set(services.flatMap(({ mounts }) => mounts.map(({ volume }) => volume)).filter(isHostPath));
   const former = pathsOf(before.filter(({ service }) => after.some((one) => one.service === service)));
   const dropped = [...former].filter((path) => !pathsOf(after).has(path));
   if (dropped.length === 0) return [];
   const paths = [...dropped, ...[...pathsOf(after)].filter((path) => !former.has(path))];
-  const machines = await survey(api, paths);
+  const machines = await survey(api, stack, paths);
   return paths.filter((path) => machines.some(({ states }) => states?.get(path)?.kind === 'data'));
 }
 
@@ -195,7 +200,7 @@ export async function checkStackData(
     before: before.length > 0 ? before : unused,
     after,
     services,
-    withData: new Set([...withData, ...(await pathsWithFiles(api, before, after))]),
+    withData: new Set([...withData, ...(await pathsWithFiles(api, stack, before, after))]),
     imageVolumes,
     seeded: new Set(specs.flatMap((spec) => spec.volumes.flatMap(({ name, seed }) => (seed ? name : [])))),
     onlyRemounted,

@@ -38,11 +38,14 @@ const linkedOffers = async (client: ApiClient, { items }: GitView): Promise<Offe
 
 /** Shows the offers, and grants them after one question. */
 async function grant(client: ApiClient, offers: readonly Offer[], yes: boolean | undefined): Promise<void> {
-  const tooLarge = offers.find(({ access }) => access.length > GIT_LIMITS.access);
+  const tooLarge = offers.find(
+    ({ access }) =>
+      access.length > GIT_LIMITS.access || Buffer.byteLength(JSON.stringify(access)) > GIT_LIMITS.accessBytes,
+  );
   if (tooLarge !== undefined)
     throw new TaskOrgError(
       'too_large',
-      `stack ${tooLarge.stack} needs more than ${GIT_LIMITS.access} entries in a grant`,
+      `stack ${tooLarge.stack} needs more than ${GIT_LIMITS.access} entries or ${GIT_LIMITS.accessBytes / 1024} KiB in a grant`,
       {
         hint: 'split it, or name the other stacks: task-org git grant STACK...',
       },

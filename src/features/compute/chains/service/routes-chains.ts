@@ -53,7 +53,7 @@ async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec
   for (const handler of parsed.spec.handlers)
     for (const variant of handler.variants) {
       const earlier = before && variantOf(before, { handler: handler.name, variant: variant.name });
-      const admitted = api.admit({ ...variant.task, name: handler.name });
+      const admitted = api.admit({ ...variant.task, name: handler.name }, { isTemplate: true });
       variant.task = await api.images.resolve({ ...admitted, name: variant.task.name }, earlier?.task);
     }
   return parsed.spec;

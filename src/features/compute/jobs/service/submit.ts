@@ -42,7 +42,8 @@ export async function submitDocument(api: ApiContext, document: unknown, id: str
       },
     );
   const { timetable } = parsed;
-  const spec = { ...parsed.spec, tasks: parsed.spec.tasks.map((task) => ({ ...task, spec: api.admit(task.spec) })) };
+  const tasks = parsed.spec.tasks.map((task) => ({ ...task, spec: api.admit(task.spec, { isTemplate: true }) }));
+  const spec = { ...parsed.spec, tasks };
   for (const task of spec.tasks) await api.verify(task.spec);
   const what = `job ${spec.name}`;
   const nextAt = timetable ? nextFiring(timetable, api.clock.wall()) : null;

@@ -59,7 +59,8 @@ async function admit(api: ApiContext, draft: Draft): Promise<Configuration> {
     return { ...entity, spec: admitSpec(api, { ...spec, ...Object.fromEntries(files) }, { dryRun: true }) };
   });
   const { chain } = draft;
-  return { ...configuration, entities, chain: chain && { ...chain, spec: mapVariants(chain.spec, api.admit) } };
+  const admit: typeof api.admit = (spec) => api.admit(spec, { isTemplate: true });
+  return { ...configuration, entities, chain: chain && { ...chain, spec: mapVariants(chain.spec, admit) } };
 }
 
 async function admitAll(api: ApiContext, what: string, drafts: readonly Draft[]): Promise<Configuration[]> {

@@ -14,7 +14,7 @@ import { encodeCbor } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { frame, splitFrames } from '#model/framing.ts';
-import { allowAdvice, bindGrants, missingGrants } from '#model/host-access.ts';
+import { allowAdvice, bindGrants, type Grantee, granteeOf, missingGrants } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { isCopy } from '#model/task-copy.ts';
@@ -79,18 +79,25 @@ export class Folders {
     }));
   }
 
-  /** Throws unless this machine may mount a live folder at `directory`. */
-  async check(directory: string): Promise<void> {
-    const { dataDir, allowList } = this.#ctx;
+  /** Throws unless this machine may mount a live folder at `directory` for that stack or task. */
+  async check(directory: string, { stack, task }: { readonly stack?: string; readonly task?: string }): Promise<void> {
+    const { peer } = this.#ctx.driver;
+    const ofStack = stack === undefined ? undefined : ({ kind: 'stack', name: stack } as const);
+    const grantee = task === undefined ? ofStack : granteeOf(findTaskOrContainer(peer, task).spec);
     const refusal = (problem: string, hint: string) => new TaskOrgError('refused', `${directory} ${problem}`, { hint });
     if (process.getuid?.() !== 0) throw refusal('cannot be mounted', 'a live folder needs a peer that runs as root');
     if (this.#entries.has(directory)) return;
-    const other = [await realpath(dataDir), ...this.#entries.keys()].find((one) => overlaps(one, directory));
+    const other = [await realpath(this.#ctx.dataDir), ...this.#entries.keys()].find((one) => overlaps(one, directory));
     if (other !== undefined) throw refusal(`overlaps ${other}`, 'choose another directory');
-    if (!(await allowsTarget({ source: directory }, allowList.entries())))
-      throw refusal('is not allowed on this machine', allowAdvice(bindGrants({ source: directory })));
+    if (!(await allowsTarget({ source: directory }, this.#allowedTo(grantee))))
+      throw refusal('is not allowed on this machine', allowAdvice(bindGrants({ source: directory }), grantee));
     if (this.#entries.size >= MAX_FOLDERS)
       throw refusal(`cannot be mounted: a machine has at most ${MAX_FOLDERS} live folders`, 'unmount one');
+  }
+
+  #allowedTo(grantee: Grantee | undefined): string[] {
+    const { allowList } = this.#ctx;
+    return [...allowList.entries(), ...allowList.entries(grantee)];
   }
 
   /** Mounts a live folder, or gives an existing live folder a new target. Throws already_exists if a new directory has files. */
@@ -102,7 +109,7 @@ export class Folders {
           hint: `take files out with task-org compose -p ${spec.stack} cp`,
         });
       const { volume } = findVolume(spec, path);
-      await this.check(directory);
+      await this.check(directory, { task });
       const known = this.#entries.get(directory)?.folder;
       if (known?.task === spec.name && known.path === path) return;
       const access = known?.access ?? (await inspectEmpty(directory));
@@ -209,7 +216,7 @@ export class Folders {
     expectInPlace(directory);
     const task = taskNamed(peer.state(), name);
     if (task === undefined) throw new TaskOrgError('not_found', `there is no task ${name}`);
-    if (missingGrants(bindGrants({ source: directory }), this.#ctx.allowList.entries()).length > 0)
+    if (missingGrants(bindGrants({ source: directory }), this.#allowedTo(granteeOf(task.spec))).length > 0)
       throw new TaskOrgError('refused', `the allow-list no longer covers ${directory}`);
     const { node, replicaId } = this.#api.remote.expectReplica(task, 0);
     if (node !== peer.self && ['dead', 'left'].includes(peer.members().get(node)?.status ?? 'dead'))
