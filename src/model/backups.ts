@@ -116,6 +116,8 @@ export interface DataSetRecord {
   readonly hasImportedImageVolumes?: true;
   /** When Docker's volumes were last imported. 0 if a stack's task started empty, and absent if its origin is not known. */
   readonly importedAt?: WallMs;
+  /** Its task's `copyConstraintsOf` at the last backup, which apply once the task is removed. */
+  readonly constraints?: readonly string[];
 }
 
 /** The backup that a replica starts from: the newest one when its slot was assigned. */

@@ -48,6 +48,17 @@ export function parseConstraint(text: string): ParsedConstraint {
   return { ok: false, error: `expected one of ${KNOWN.join(', ')}, found '${key}'${hint}` };
 }
 
+/**
+ * Whether it also says where a task's data may be: one on a label, or one that rules a machine out. One that pins the task to a
+ * machine or a platform says only where it runs.
+ */
+export function bindsCopies(text: string): boolean {
+  const parsed = parseConstraint(text);
+  if (!parsed.ok) return false;
+  const { subject, equal } = parsed.constraint;
+  return subject === 'label' || (!equal && (subject === 'name' || subject === 'id'));
+}
+
 /** Case does not count (as in swarmkit); a machine without the label has none of its values. */
 export function matchesConstraint(constraint: Constraint, node: ConstraintSubject): boolean {
   return (actualOf(constraint, node) === wantedOf(constraint)) === constraint.equal;

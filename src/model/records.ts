@@ -358,6 +358,7 @@ export const RECORD_SCHEMAS = {
     thinned: Type.Optional(Type.Object({ tiers: RetentionTiers, times: Type.Array(WallSchema) })),
     importedAt: Type.Optional(WallSchema),
     hasImportedImageVolumes: Type.Optional(Type.Literal(true)),
+    constraints: Type.Optional(Type.Array(Type.String())),
   }),
   event: ClusterEvent,
   task: StoredTask,

@@ -3,6 +3,7 @@ import type { NodeId } from '#model/ids.ts';
 import { isAffected } from '#model/machine-faults.ts';
 import { hashText, rendezvousScore } from '#model/rendezvous.ts';
 import type { ClusterState } from '../state/types.ts';
+import { excludedFrom } from './exclusions.ts';
 
 // Chooses the holders of a data set by weighted rendezvous hashing (Thaler & Ravishankar 1996; weights by the
 // logarithmic method of Schindelhauer & Schomaker 2005). It departs from the papers twice: spreading over zones takes
@@ -74,14 +75,17 @@ export function holdersFor(
 
 const zoneOf = (id: NodeId, zone: string | undefined): string => (zone === undefined ? `node ${id}` : `zone ${zone}`);
 
-/** Machines that may hold backups: healthy members, including witnesses, that are not drained and whose disk takes writes. */
+/** Machines that may hold the blob `key`: healthy members that are neither drained nor `excludedFrom` it, and whose disk takes writes. */
 export function storeCandidates(
-  state: Pick<ClusterState, 'peers'>,
+  state: ClusterState,
   facts: ReadonlyMap<NodeId, NodeFacts>,
   healthy: (id: NodeId) => boolean,
+  key = '',
 ): StoreCandidate[] {
+  const excluded = new Set(excludedFrom({ state, facts }, key));
   const found: StoreCandidate[] = [];
   for (const peer of state.peers.values()) {
+    if (excluded.has(peer.nodeId)) continue;
     const f = facts.get(peer.nodeId);
     if (f === undefined || peer.availability === 'drain' || !healthy(peer.nodeId) || isAffected(f, 'storage')) continue;
     const freeBytes = Math.max(0, f.resources.diskBytes - f.load.diskUsedBytes);

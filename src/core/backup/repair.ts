@@ -34,6 +34,31 @@ export function repairNeeded(
   });
 }
 
+/** A backup that leaves its excluded holders once `missing` more machines have it. */
+export interface Relocation extends Repair {
+  /** Its other holders. */
+  readonly staying: readonly NodeId[];
+}
+
+/**
+ * The backups and branches that an excluded machine holds, newest first. Each such holder is replaced by another machine, as far as
+ * there are `allowed` ones. With fewer than two of those, nothing moves, since the data would then be on one machine.
+ */
+export function relocationsNeeded(
+  set: DataSetRecord,
+  machines: { readonly excluded: readonly NodeId[]; readonly allowed: readonly NodeId[]; isAlive(id: NodeId): boolean },
+): Relocation[] {
+  const { excluded, allowed, isAlive } = machines;
+  if (excluded.length === 0 || allowed.length < 2) return [];
+  return [...set.backups.toReversed(), ...set.branches.toReversed()].flatMap(({ root, holders }) => {
+    const staying = holders.filter((id) => !excluded.includes(id));
+    if (staying.length === holders.length) return [];
+    const counted = staying.filter((id) => allowed.includes(id));
+    const wanted = Math.min(allowed.length, counted.length + holders.length - staying.length);
+    return { root, missing: wanted - counted.filter(isAlive).length, from: holders.filter(isAlive), staying };
+  });
+}
+
 /** A holder that has been down for less than this is not replaced, because it still has its chunks when it returns. */
 const REPLACE_AFTER_MS = 10_000;
 

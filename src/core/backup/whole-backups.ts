@@ -7,6 +7,7 @@ import type { BackupPolicy } from '#model/task-spec.ts';
 import { replicatedVolumes } from '../state/replicated-volumes.ts';
 import { copiesExpected } from '../state/tie-breaker.ts';
 import type { ClusterState } from '../state/types.ts';
+import { excludedFrom } from './exclusions.ts';
 import { isLargeData, LEASES_VERSION, LONGEST_WAIT_MS, replacementWaitMs } from './holders.ts';
 import { copiesStored, DEFAULT_COPIES, runsOn } from './recovery-estimate.ts';
 
@@ -119,12 +120,14 @@ export function copiesOf(
 ): { readonly copies: number; readonly copiesWanted: number } {
   const { state, facts, isAlive } = view;
   const isOnOneMachine = policy?.history === 'one-machine';
-  const wanted = isOnOneMachine ? 1 : copiesExpected(state, policy?.copies ?? DEFAULT_COPIES);
+  const excluded = excludedFrom(view, set?.id ?? '');
+  const possible = excluded.length > 0 ? Math.max(1, state.peers.size - excluded.length - 1) : Number.POSITIVE_INFINITY;
+  const wanted = isOnOneMachine ? 1 : Math.min(possible, copiesExpected(state, policy?.copies ?? DEFAULT_COPIES));
   if (backup === undefined) return { copies: 0, copiesWanted: wanted };
   const exempt = set === undefined ? null : exemptMachine(state, set, isAlive);
   const copies = copiesStored(backup, isAlive, isOnOneMachine ? null : exempt);
   if (copies >= wanted || !isLargeData(backup.sizeBytes)) return { copies, copiesWanted: wanted };
-  const others = [...state.peers.keys()].filter((id) => id !== exempt);
+  const others = [...state.peers.keys()].filter((id) => id !== exempt && !excluded.includes(id));
   const ownBytes = (exempt && facts.get(exempt)?.resources.diskBytes) ?? 0;
   const small = others.filter(
     (id) => !backup.holders.includes(id) && isTooSmall(facts.get(id), backup.sizeBytes, ownBytes),

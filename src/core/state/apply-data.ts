@@ -27,6 +27,7 @@ import { type Retention, withRetention } from './backup-retention.ts';
 import { addEvent, deleteDataSet, putDataSet } from './change.ts';
 import { seedsOfFeatures } from './descriptors.ts';
 import { epochIdOf } from './epoch-id.ts';
+import { copyConstraintsOf } from './groups.ts';
 import { peerName } from './peer-name.ts';
 import { isOpenProvisional } from './provisional.ts';
 import { backupsBeingRestored } from './replacement-record.ts';
@@ -47,6 +48,8 @@ const KNOWS_UNKNOWN_DATA = 9;
 const KNOWS_IMPORTS = 11;
 /** First records version in which choosing or importing the newest backup again sets later writes aside. */
 const RECHOOSES = 11;
+/** First records version that has a data set's `constraints`. */
+const KNOWS_CONSTRAINTS = 15;
 
 /** Whether a proposed backup becomes the newest, becomes a branch (with the reason), or is refused. */
 type BackupDisposition = { readonly newest: BackupRecord } | { readonly branch: string } | Refusal;
@@ -112,6 +115,11 @@ function continuesDroppedSlot(
   return parent === newest.root && compareBackup(backup, newest) > 0;
 }
 
+function takenOverBy(state: ClusterState, task: TaskRecord, { constraints: _, ...set }: DataSetRecord): DataSetRecord {
+  const constraints = clusterSupports(state, KNOWS_CONSTRAINTS) ? copyConstraintsOf(state, task) : [];
+  return { ...set, taskId: task.id, ...(constraints.length > 0 && { constraints }) };
+}
+
 function record(change: Change, owner: TaskSlot, backup: TakenBackup, volumeId?: string): ApplyResult {
   const { task, slot } = owner;
   const id = dataSetOf(task.spec.name, slot.slot);
@@ -122,7 +130,7 @@ function record(change: Change, owner: TaskSlot, backup: TakenBackup, volumeId?:
   const disposition = dispositionOf(change.state, owner, backup);
   if ('code' in disposition) return disposition;
   if ('newest' in disposition)
-    return addNewest(change, keepOf(task), { ...known, taskId: task.id }, disposition.newest);
+    return addNewest(change, keepOf(task), takenOverBy(change.state, task, known), disposition.newest);
   if (volumeId !== undefined && activeVolume(change.state, id)?.id === volumeId)
     return refused('stale', `the backup came too late, and the replicated volume of ${id} has all of its writes`);
   return addBranch(change, known, backup, disposition.branch);
@@ -403,7 +411,7 @@ function recordImport(change: Change, set: DataSetId, taskId: TaskRecord['id'], 
   if (newest?.root === backup.root)
     return mayHaveNewerWrites(change.state, newest, owner) ? continueFrom(change, set, backup.root, '') : OK;
   const imported = { ...backup, ...rankOfChosen(newest, slot.generation) };
-  const done = addNewest(change, keepOf(task), { ...known, taskId }, imported);
+  const done = addNewest(change, keepOf(task), takenOverBy(change.state, task, known), imported);
   if (done.ok) addEvent(change, 'backup.chosen', set, `${set} continues from data that an operator imported`);
   return done;
 }

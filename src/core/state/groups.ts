@@ -1,3 +1,4 @@
+import { bindsCopies } from '#model/constraint.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { isShared } from '#model/task-mounts.ts';
@@ -33,6 +34,13 @@ export const membersOf = (state: ClusterState, owner: string): TaskRecord[] =>
 
 export function groupOwner(state: ClusterState, { group }: TaskSpec): TaskRecord | undefined {
   return group === undefined ? undefined : taskNamed(state, group);
+}
+
+/** The constraints that say where a task's data may be. A group shares its data, so those of all its tasks count. */
+export function copyConstraintsOf(state: ClusterState, task: TaskRecord): string[] {
+  const owner = groupOwner(state, task.spec) ?? task;
+  const all = [owner, ...membersOf(state, owner.spec.name)].flatMap(({ spec }) => spec.constraints);
+  return [...new Set(all.filter(bindsCopies))];
 }
 
 export const canOwnGroup = (spec: TaskSpec): boolean =>

@@ -58,6 +58,11 @@ export const TaskDataView = Type.Object({
       'machines in reach that hold the newest backup, besides the one that runs the task, unless the other live copy of its large volume has none',
   }),
   copiesWanted: Type.Number(),
+  excluded: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'the machines that its constraints exclude, if they leave none for a copy',
+    }),
+  ),
   history: Type.Optional(
     Type.String({ description: 'one-machine | offsite, with which the cluster takes no backups; absent for cluster' }),
   ),

@@ -1,3 +1,4 @@
+import { excludedFrom } from '#core/backup/exclusions.ts';
 import { backupsOnlyOn } from '#core/backup/history-loss.ts';
 import {
   expectedRecoveryMs,
@@ -141,6 +142,14 @@ export function hasNoDataYet(peer: Sight, task: TaskRecord, slot: SlotRecord, re
   return isFirstStart && replica?.startedAt === null && replica.exitCode === null && replica.restarts === 0;
 }
 
+/** `excluded`, if the task's constraints leave no second machine for its data. */
+function leftAlone(peer: Sight, { spec }: TaskRecord): Pick<TaskDataView, 'excluded'> {
+  const state = peer.state();
+  const excluded = excludedFrom({ state, facts: peer.facts() }, dataSetOf(spec.name, 0));
+  const names = excluded.flatMap((id) => (state.peers.get(id)?.witness ? [] : peerName(state, id))).sort();
+  return names.length > 0 && state.peers.size - excluded.length < 2 ? { excluded: names } : {};
+}
+
 /** Of all its slots that have data the worst; null for a task without backup. */
 export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): TaskDataView | null {
   if (task.spec.backup === undefined || task.slots.length === 0) return null;
@@ -161,6 +170,7 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     ...(progress && { progress }),
     copies: Math.min(...views.map((v) => v.copies)),
     copiesWanted: Math.max(...views.map((v) => v.copiesWanted)),
+    ...leftAlone(peer, task),
     ...historyOf(task),
     ...outOfReach(
       peer,

@@ -24,7 +24,7 @@ export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
     onProgress,
   ) => {
     const isAlive = (id: NodeId): boolean => peer.members().get(id)?.status === 'alive';
-    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive).filter(
+    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive, key).filter(
       ({ freeBytes }) => freeBytes >= minFreeBytes,
     );
     const tried = new Set<NodeId>([peer.self]);

@@ -31,8 +31,8 @@ export function createReplication(
   }
 
   const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-  const currentCandidates = (only: readonly NodeId[] | undefined) =>
-    storeCandidates(peer.state(), peer.facts(), (id) => isAlive(id) && (only?.includes(id) ?? true));
+  const currentCandidates = (key: string, only: readonly NodeId[] | undefined) =>
+    storeCandidates(peer.state(), peer.facts(), (id) => isAlive(id) && (only?.includes(id) ?? true), key);
 
   /** While one holder was slow, the pins of the others may have run out. Repeats `renew` until all have confirmed recently. */
   async function renewPins(begun: MonoMs, renew: () => Promise<unknown>): Promise<void> {
@@ -43,7 +43,7 @@ export function createReplication(
   }
 
   const keepCopies: Replication['keepCopies'] = async (content, { key, copies, attempts, ...placement }, signal) => {
-    const candidates = currentCandidates(placement.only);
+    const candidates = currentCandidates(key, placement.only);
     const previous = new Set(placement.previous);
     const holders = new Set<NodeId>();
     const tried = new Set<NodeId>([peer.self]);
@@ -101,7 +101,7 @@ export function createReplication(
     const isLarge = large.isLarge(sizeBytes);
     const exclude = new Set(except ? [...holders, except] : holders);
     const count = onFailure || isLarge ? Number.POSITIVE_INFINITY : missing;
-    const ranked = holdersFor(key, currentCandidates(only), count, exclude);
+    const ranked = holdersFor(key, currentCandidates(key, only), count, exclude);
     const targets = [...new Set([...preferred.filter((id) => ranked.includes(id)), ...ranked])];
     const push = (to: NodeId) =>
       isLarge

@@ -90,7 +90,7 @@ export type StoredSnapshot = Holders & {
 type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[]; readonly isUnchecked?: boolean });
 
 export interface Placement {
-  /** Ranks the machines, so that successive versions of the same data go to the same ones. */
+  /** Ranks the machines, so that successive versions of the same data go to the same ones. A data set's id also applies its constraints. */
   readonly key: string;
   /** Not counting this machine. */
   readonly copies: number;

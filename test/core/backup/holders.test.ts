@@ -94,7 +94,7 @@ describe('holders of a data set', () => {
     }
   });
 
-  it('may be witnesses; not drained machines, nor those that are not there', () => {
+  it('are no witnesses, no drained machines, nor those that are not there', () => {
     const state = createState();
     const put = (id: string, fields: Partial<PeerRecord> = {}) =>
       state.peers.set(nodeId(id), {
@@ -116,9 +116,6 @@ describe('holders of a data set', () => {
       }),
     );
     const found = storeCandidates(state, facts, (id) => id !== nodeId('dead'));
-    expect(found).toEqual([
-      { id: 'ok', freeBytes: 2 ** 40, zone: 'attic' },
-      { id: 'witness', freeBytes: 2 ** 40, zone: 'x' },
-    ]);
+    expect(found).toEqual([{ id: 'ok', freeBytes: 2 ** 40, zone: 'attic' }]);
   });
 });

@@ -2,7 +2,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { asBuffer, wholeBatches } from './batches.ts';
 import type { Part } from './messages.ts';
-import { LOG_LIMITS } from './model.ts';
+import { LOG_LIMITS, type RunInfo } from './model.ts';
 import type { RunFile } from './run-file.ts';
 import type { LogStore } from './store.ts';
 
@@ -18,6 +18,8 @@ export interface CopierDependencies {
   readonly store: LogStore;
   /** The other machines that may hold a copy now, the preferred one first. */
   candidates(): readonly NodeId[];
+  /** Whether the run's task allows its output on that machine. */
+  mayHold(node: NodeId, run: RunInfo): boolean;
   send(to: NodeId, parts: Part[]): Promise<readonly number[]>;
   nameOf(node: NodeId): string;
   /** Monotonic milliseconds. */
@@ -67,7 +69,7 @@ export class Copier {
       if (partner !== undefined && !present.has(partner)) {
         away.set(partner, this.#awaySince.get(partner) ?? now);
         if (run.isOpen || now - (away.get(partner) ?? now) >= REPAIR_AFTER_MS) this.#repairs.add(run);
-      } else if (!isCopied) this.#repairs.add(run);
+      } else if (!isCopied || (partner !== undefined && !this.#deps.mayHold(partner, run.info))) this.#repairs.add(run);
     }
     this.#awaySince = away;
   }
@@ -108,6 +110,14 @@ export class Copier {
       throw new TaskOrgError('unreachable', `its output is not on a second machine yet (${failures.join('; ')})`);
   }
 
+  /** Resolves with whether two other machines now have the run, so that this one can delete it. */
+  async handOver(run: RunFile): Promise<boolean> {
+    const targets = this.#targets(run, this.#ranked()).slice(0, 2);
+    if (targets.length < 2) return false;
+    for (const node of targets) for (const runs = [run]; runs.length > 0;) await this.#send(node, runs);
+    return true;
+  }
+
   /** Stores what another machine sent, and returns the end of this machine's copy. */
   async receive(from: NodeId, { info, start, end, bytes, replaces, from: offset }: Part): Promise<number> {
     const { store } = this.#deps;
@@ -135,7 +145,8 @@ export class Copier {
     return this.#deps.candidates().toSorted((a, b) => failedAt(a) - failedAt(b));
   }
 
-  #targets({ header: { partner } }: RunFile, ranked: readonly NodeId[]): readonly NodeId[] {
+  #targets({ header: { partner }, info }: RunFile, candidates: readonly NodeId[]): readonly NodeId[] {
+    const ranked = candidates.filter((node) => this.#deps.mayHold(node, info));
     if (partner === undefined || !ranked.includes(partner) || this.#hasFailed(partner)) return ranked;
     return [partner, ...ranked.filter((node) => node !== partner)];
   }

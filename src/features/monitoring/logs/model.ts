@@ -54,6 +54,8 @@ export const RunInfo = Type.Object({
   job: Type.Optional(JobTask),
   /** Its task belongs to a temporary copy of a stack, so the run is kept no longer than the task. */
   isTemporary: Type.Optional(Type.Literal(true)),
+  /** Those of its task that say where its copy may be. They apply once the task is removed. */
+  constraints: Type.Optional(Type.Array(Type.String({ maxLength: 256 }), { maxItems: 32 })),
   node: NodeIdSchema,
   machine: Name,
   /** The task's log index, the epoch and the generation: they order runs whatever the machines' clocks say. */

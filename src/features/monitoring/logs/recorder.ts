@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { bindsCopies } from '#model/constraint.ts';
 import { bootId } from '#adapters/process/proc-fs.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaName } from '#model/generation.ts';
@@ -182,6 +183,7 @@ export class Recorder {
     const job = spec.job === undefined ? undefined : jobs.get(state, spec.job);
     const position = job?.runs.findIndex(({ id }) => id === taskId) ?? -1;
     const attempt = Number(spec.env.TASKORG_ATTEMPT) || 0;
+    const constraints = spec.constraints.filter(bindsCopies);
     return {
       id: randomBytes(16).toString('hex'),
       taskId,
@@ -191,6 +193,7 @@ export class Recorder {
       runtime: spec.runtime,
       ...(job && position >= 0 && { job: { name: job.name, index: job.index, attempt, position } }),
       ...(isCopy(spec) && { isTemporary: true as const }),
+      ...(constraints.length > 0 && { constraints }),
       node: this.#ctx.transport.self,
       machine: this.#ctx.name,
       order: [state.tasks.get(taskId)?.acceptedIndex ?? 0, generation.epoch, generation.g],

@@ -1,5 +1,7 @@
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { excludedBy } from '#core/backup/exclusions.ts';
+import { copyConstraintsOf } from '#core/state/groups.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -49,12 +51,20 @@ export function createLogService(ctx: FeatureContext): LogService {
     );
   }
 
+  function mayHold(node: NodeId, run: RunInfo): boolean {
+    const state = peer.state();
+    const task = state.tasks.get(run.taskId);
+    const constraints = task ? copyConstraintsOf(state, task) : (run.constraints ?? []);
+    return constraints.length === 0 || !excludedBy({ state, facts: peer.facts() }, constraints).includes(node);
+  }
+
   const copier = new Copier({
     store,
     candidates: () =>
       machines()
         .filter((node) => node !== self && !peer.state().peers.get(node)?.witness)
         .sort((a, b) => score(b) - score(a)),
+    mayHold,
     send: (node, parts) => ask(node, COPY, parts),
     nameOf: (node) => peerName(peer.state(), node),
     now: () => clock.mono(),
@@ -74,6 +84,11 @@ export function createLogService(ctx: FeatureContext): LogService {
     // Records that lag may lack a new job. The limits of size hold without them.
     const isCurrent = (await driver.readCurrent()).ok;
     for (const run of expiredRuns(runs, isCurrent ? isWanted : () => true, now)) await store.remove(run);
+  }
+
+  async function handOverExcluded(): Promise<void> {
+    for (const run of store.all())
+      if (!run.isOpen && !mayHold(self, run.info) && (await copier.handOver(run))) await store.remove(run);
   }
 
   const rounds: { stop(): Promise<void> }[] = [];
@@ -110,6 +125,7 @@ export function createLogService(ctx: FeatureContext): LogService {
         if (store.all().some(({ info }) => info.isTemporary && !isWanted(info))) await prune();
       });
       every(PRUNE_EVERY_MS, prune);
+      every(PRUNE_EVERY_MS, handOverExcluded);
     },
     stop: async () => {
       await Promise.all(rounds.map((round) => round.stop()));

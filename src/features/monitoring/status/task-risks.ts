@@ -93,6 +93,11 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const next = `copy it out with ${copy}, mount a volume there, and copy it back`;
     return { label: 'DATA IN CONTAINER', problem, next, isSafe: false };
   }
+  if (data?.excluded !== undefined && data.history !== 'offsite') {
+    const problem = `no other machine may hold its data, because its constraints exclude ${data.excluded.join(', ')}`;
+    const next = 'let a second machine match them, or pin the task with node.name==NAME instead';
+    return { label: 'ONE MACHINE', problem, next, isSafe: false };
+  }
   const worst = worstReplication(task);
   if (worst !== undefined) {
     const [problem] = task.slots.flatMap(({ replication }) => (replication ? replicationProblems(replication) : []));

@@ -125,7 +125,7 @@ function missingImageProblems(tasks: readonly TaskView[]): Problem[] {
 
 /** Undefined unless the task's copies are missing for want of a machine that may take them. */
 function stepToMoreMachines(nodes: readonly NodeView[], { data }: TaskView): string | undefined {
-  if (nodes.length === 1) return 'join another machine: task-org token';
+  if (nodes.filter(({ role }) => role !== 'witness').length === 1) return 'join another machine: task-org token';
   const machines = nodes.filter(({ role, status }) => role !== 'witness' && status !== 'left');
   const drained = machines.filter(({ availability }) => availability === 'drain');
   const usable = drained.find(({ status }) => status === 'alive');

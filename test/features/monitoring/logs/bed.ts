@@ -47,6 +47,8 @@ export class LogBed {
   /** Known to be gone; and not answering although they count as alive. */
   readonly dead = new Set<string>();
   readonly cutOff = new Set<string>();
+  /** By the constraints of every task. */
+  readonly excluded = new Set<string>();
   readonly #machines = new Map<
     string,
     { store: LogStore; copier: Copier; answer: ReturnType<typeof createAnswerer> }
@@ -69,6 +71,7 @@ export class LogBed {
     const copier = new Copier({
       store,
       candidates: () => this.#alive().filter((node) => node !== name),
+      mayHold: (node) => !this.excluded.has(node),
       send: (to, parts) => this.#ask(name, to, COPY, parts),
       nameOf: (node) => node,
       now: () => this.now,

@@ -208,3 +208,22 @@ test('what expires: output of removed jobs at once, of removed tasks after a day
   const large = [3, 1, 2].map((at) => usage(at, { updatedAt: at }, 400 * MIB, at === 1));
   expect(expired(large, true)).toEqual([2]);
 });
+
+test('an excluded machine gets no output, and gives up what it has only once two others have it', async () => {
+  const bed = new LogBed(['a', 'b', 'c']);
+  const { second, finish } = bed.capture(runInfo('a', 1));
+  await second('one\n');
+  bed.excluded.add('b');
+  await second('two\n');
+  await finish();
+  await bed.repair('a');
+  const { copier, store } = bed.machine('b');
+  const [held] = store.all() as [RunFile];
+  expect(held.header.end).toBeLessThan(bed.machine('c').store.all()[0]?.header.end ?? 0);
+  bed.dead.add('c');
+  expect(await copier.handOver(held)).toBe(false);
+  bed.dead.clear();
+  expect(await copier.handOver(held)).toBe(true);
+  bed.dead.add('a').add('b');
+  expect(await bed.logs('c')).toContain('one\ntwo\n');
+});

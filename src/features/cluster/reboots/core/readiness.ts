@@ -1,5 +1,6 @@
 import { owesHandOver } from '#core/backup/hand-over.ts';
 import { storeCandidates } from '#core/backup/holders.ts';
+import { dataSetOf } from '#model/backups.ts';
 import type { ClusterView } from '#core/master/cluster-view.ts';
 import { replicaOf } from '#core/master/slots.ts';
 import { whatIf } from '#core/master/what-if.ts';
@@ -73,7 +74,7 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   const { name, backup, replication } = task.spec;
   const data = dataLocation(state, task, slot);
   if (backup === undefined || data.kind === 'none' || data.kind === 'shared') return undefined;
-  const stores = storeCandidates(state, facts, isAlive).map(({ id }) => id);
+  const stores = storeCandidates(state, facts, isAlive, dataSetOf(name, slot.slot)).map(({ id }) => id);
   if (replication !== undefined) {
     const copies = data.kind === 'replicated' ? data.intact.filter(isAlive).length : 0;
     const wanted = Math.min(replication.copies, stores.filter((id) => facts.get(id)?.resources.canReplicate).length);

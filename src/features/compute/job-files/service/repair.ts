@@ -29,6 +29,7 @@ export function startRepair(ctx: FeatureContext, blobs: BlobService, tables: rea
     isAlive,
     counts: (id) =>
       peer.state().peers.get(id)?.availability === 'active' &&
+      !peer.state().peers.get(id)?.witness &&
       (isAlive(id) || isPresent(peer.members().get(id), clock.mono())),
   };
 

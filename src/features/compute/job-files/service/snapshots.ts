@@ -158,7 +158,7 @@ async function replicate({ driver: { peer } }: FeatureContext, blobs: BlobServic
   let reason = 'none is reachable';
   try {
     const holders = await blobs.keepCopies(root, { key: root, copies: COPIES - 1 }, signal);
-    const others = [...peer.state().peers.values()].filter(({ nodeId }) => nodeId !== peer.self);
+    const others = [...peer.state().peers.values()].filter(({ nodeId, witness }) => nodeId !== peer.self && !witness);
     if (holders.length >= COPIES || others.every(({ availability }) => availability !== 'active')) return holders;
   } catch (error) {
     signal.throwIfAborted();

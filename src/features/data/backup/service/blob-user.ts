@@ -1,3 +1,4 @@
+import { excludedFrom } from '#core/backup/exclusions.ts';
 import { LEASES_VERSION } from '#core/backup/holders.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { backupsStoredOn, liveRoots } from '#core/backup/repair.ts';
@@ -21,6 +22,9 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
     const roots = liveRoots(peer.state());
     const storedHere = new Set(backupsStoredOn(peer.state(), peer.self).map((backup) => backup.root));
     const { dataSets, tasks } = peer.state();
+    for (const set of dataSets.values())
+      if (excludedFrom({ state: peer.state(), facts: peer.facts() }, set.id).includes(peer.self))
+        for (const { root } of [...set.backups, ...set.branches]) if (!storedHere.has(root)) roots.delete(root);
     for (const { set, taskId, root, recorded } of await allStamps(ctx)) {
       const wasRemoved = recorded && !hasBackups(dataSets.get(set)) && isOffsiteOnly(tasks.get(taskId)?.spec);
       if (root !== null && !wasRemoved) roots.add(root);

@@ -1,5 +1,13 @@
+import { excludedFrom } from '#core/backup/exclusions.ts';
 import { DEFAULT_COPIES, runsOn as runnerOf } from '#core/backup/recovery-estimate.ts';
-import { isPresent, repairerAmong, backupsStoredOn, type Repair, repairNeeded } from '#core/backup/repair.ts';
+import {
+  isPresent,
+  repairerAmong,
+  backupsStoredOn,
+  relocationsNeeded,
+  type Repair,
+  repairNeeded,
+} from '#core/backup/repair.ts';
 import { exemptMachine, isNewHolderEarly, knownHolders, wholeHolders } from '#core/backup/whole-backups.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId, type DataSetRecord } from '#model/backups.ts';
@@ -21,6 +29,7 @@ export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Pr
   const shortSince = shortages.get(ctx.locks) ?? new Map<DataSetId, number>();
   shortages.set(ctx.locks, shortSince);
   for (const id of shortSince.keys()) if (!peer.state().dataSets.has(id)) shortSince.delete(id);
+  for (const set of peer.state().dataSets.values()) await leaveExcludedHolders(ctx, set, signal);
   for (const set of peer.state().dataSets.values()) {
     const repairs = [...repairsDue(ctx, set, shortSince)];
     if (repairs.length === 0) continue;
@@ -37,6 +46,34 @@ export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Pr
       await checks.stop();
     }
     if (returned.signal.aborted) blobs.large.release(set.id, [...peer.state().peers.keys()], true);
+  }
+}
+
+/** Moves backups away from machines that must not hold them. Such a holder stays until its replacement has every chunk. */
+async function leaveExcludedHolders(ctx: BackupContext, set: DataSetRecord, signal: AbortSignal): Promise<void> {
+  const { peer, blobs, log } = ctx;
+  const state = peer.state();
+  const excluded = excludedFrom({ state, facts: peer.facts() }, set.id);
+  const allowed = [...state.peers.values()].flatMap(({ nodeId, availability }) =>
+    availability === 'active' && !excluded.includes(nodeId) ? nodeId : [],
+  );
+  const relocations = relocationsNeeded(set, { excluded, allowed, isAlive: isThere(peer) });
+  try {
+    for (const { root, missing, from, staying } of relocations) {
+      if (repairerAmong(from, runnerOf(state, set)) !== peer.self) continue;
+      const { holders: before = [], sizeBytes = 0 } = backupOf(set, root) ?? {};
+      const snapshot = { root, holders: from, sizeBytes };
+      const added = missing > 0 ? await blobs.addHolders(snapshot, { key: set.id, missing }, signal) : [];
+      const isReplaced = added.length >= missing;
+      if (!isReplaced && added.length === 0) continue;
+      const holders = [...new Set([...(isReplaced ? staying : before), ...added])];
+      const done = await ctx.propose({ type: 'backup.holders', ...commandMeta(ctx), set: set.id, root, holders });
+      if (!done.ok) return;
+      blobs.large.release(set.id, added, true);
+    }
+  } catch (error) {
+    signal.throwIfAborted();
+    log.debug({ set: set.id, error: String(error) }, 'backups stay on an excluded machine for now');
   }
 }
 

@@ -85,7 +85,7 @@ function presentHolders({ peer, dataRoot }: BackupContext, set: DataSetId): Node
   const record = state.dataSets.get(set);
   if (dataRoot === undefined || record === undefined) return undefined;
   const whole = wholeHolders(state, set);
-  const others = storeCandidates(state, peer.facts(), isThere(peer))
+  const others = storeCandidates(state, peer.facts(), isThere(peer), set)
     .map(({ id }) => id)
     .filter((id) => id !== peer.self && whole.includes(id));
   const hasLiveCopy = exemptMachine(state, record, isThere(peer)) !== runsOn(state, record);
@@ -198,7 +198,7 @@ async function receiversOf(
   const holding = { self: peer.self, known, newest: newest?.holders, isOnOneMachine };
   if (keepsOwnBackup({ ...holding, copies: othersNeeded(state, copies) })) return undefined;
 
-  const candidates = storeCandidates(state, peer.facts(), isThere(peer));
+  const candidates = storeCandidates(state, peer.facts(), isThere(peer), set);
   const usable = known.filter((id) => id !== peer.self && candidates.some((one) => one.id === id));
   // A further holder would need all of the data, which a repair sends it from another holder.
   if (usable.length > 0) return new Set(usable.slice(0, wanted));

@@ -1,3 +1,4 @@
+import { excludedFrom } from '#core/backup/exclusions.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { exemptMachine, othersNeeded } from '#core/backup/whole-backups.ts';
 import { type DataSetId, type DataSetRecord, newestBackup } from '#model/backups.ts';
@@ -22,7 +23,8 @@ function remaining(
   const { peer, blobs } = ctx;
   const [newest, policy] = [newestBackup(set), peer.state().tasks.get(set.taskId)?.spec.backup];
   if (newest === undefined || policy === undefined || !isInVolume(ctx, set.id)) return undefined;
-  const alive = newest.holders.filter(isThere(peer));
+  const excluded = excludedFrom({ state: peer.state(), facts: peer.facts() }, set.id);
+  const alive = newest.holders.filter((id) => isThere(peer)(id) && !excluded.includes(id));
   const others = alive.filter((id) => id !== peer.self);
   if (policy.history === 'one-machine')
     return { stay: (others.length > 0 ? others : alive).slice(0, 1), isAsked: true };

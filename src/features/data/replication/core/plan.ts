@@ -21,6 +21,8 @@ export interface PlanInput {
   readonly shared?: readonly NodeId[];
   /** The other replicated volumes of its stack. */
   readonly siblings?: readonly (VolumeRecord & { readonly choosesFirst: boolean; readonly isAwaited: boolean })[];
+  /** The machines that must not hold the data. An in-sync copy on one of them stays until another machine can replace it. */
+  readonly excluded?: readonly NodeId[];
   /** The targets so far. */
   readonly current: readonly NodeId[];
   /** Machines that have failed to follow this volume of late. */
@@ -73,12 +75,13 @@ const crowdOn = (node: NodeId, { volume, siblings = [] }: PlanInput): number =>
     .reduce((sum, { isAwaited }) => sum + (isAwaited ? 2 : 1), 0);
 
 export function planCopies(input: PlanInput): CopyPlan {
-  const { view, volume, policy, moveTo, current, awaited = [], backupHolders = [] } = input;
+  const { view, volume, policy, moveTo, current, awaited = [], backupHolders = [], excluded = [] } = input;
   const isMember = (node: NodeId): boolean => volume.inSync.includes(node);
   const isLost = (node: NodeId): boolean => view.condition(node).kind === 'lost';
   const zoneOf = (node: NodeId) => view.state.peers.get(node)?.labels.zone ?? view.facts.get(node)?.labels.zone;
   const canHold = (node: NodeId): boolean => {
     if (node === volume.primary || isLost(node)) return false;
+    if (excluded.includes(node) && !isMember(node)) return false;
     // An in-sync copy stays until it fails a write: it still protects the data.
     if (!isMember(node) && isAffected(view.facts.get(node), 'storage')) return false;
     const mayBegin = awaited.length === 0 || awaited.includes(node);
@@ -129,10 +132,12 @@ export function planCopies(input: PlanInput): CopyPlan {
       .map((node) => ({ node, rank: rankOf(node) }))
       .sort(byRank)
       .map(({ node }) => node);
+    const allowed = ranked.filter((node) => !excluded.includes(node));
     // A copy where the task cannot run still protects the data.
     const best =
       ranked.find((node) => (node === moveTo || !input.failing.includes(node)) && input.canRun(node)) ??
-      ranked.find(isMember) ??
+      allowed.find(isMember) ??
+      allowed[0] ??
       (ranked[0] as NodeId);
     targets.push(best);
     candidates.delete(best);

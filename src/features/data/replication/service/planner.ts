@@ -1,3 +1,4 @@
+import { excludedFrom } from '#core/backup/exclusions.ts';
 import { holdersWithOwn } from '#core/backup/whole-backups.ts';
 import { sharedCopyMachines } from '#core/state/followers.ts';
 import type { ClusterView } from '#core/master/cluster-view.ts';
@@ -158,6 +159,7 @@ export class Planner {
       moveTo: move?.to ?? undefined,
       shared: owner ? sharedCopyMachines(view.state, owner.task) : [],
       siblings: siblingsOf(view.state, set),
+      excluded: excludedFrom(view, set),
       current: memory.targets,
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.

@@ -1,3 +1,4 @@
+import { excludedBy } from '#core/backup/exclusions.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import type { NodeId } from '#model/ids.ts';
 import { DEFAULT_REPLICATION } from '#model/task-replication.ts';
@@ -15,10 +16,11 @@ export const copyHolders = (peer: Sight): NodeId[] =>
     .map(({ nodeId }) => nodeId);
 
 /** If a task asks for more copies than it can get. With the default it just runs, and gains its copy when a machine joins. */
-export function replicationWarnings(peer: Sight, { name, replication }: TaskSpec): string[] {
+export function replicationWarnings(peer: Sight, { name, replication, constraints }: TaskSpec): string[] {
   if (replication === undefined) return [];
   const { copies, minCopies } = replication;
-  const machines = copyHolders(peer).length;
+  const excluded = excludedBy({ state: peer.state(), facts: peer.facts() }, constraints);
+  const machines = copyHolders(peer).filter((id) => !excluded.includes(id)).length;
   if (machines >= copies || (copies === DEFAULT_REPLICATION.copies && machines >= minCopies)) return [];
   const effect = machines === 0 ? 'it cannot start' : machines < minCopies ? 'its writes wait' : 'it runs degraded';
   return [
