@@ -1,3 +1,4 @@
+import { enginePortAddress } from '#adapters/docker/engine-settings.ts';
 import { join } from 'node:path';
 import { RELEASE } from '#adapters/host/own-release.ts';
 import { taskNamed } from '#core/state/task-named.ts';
@@ -52,6 +53,7 @@ export async function openApi(deps: {
     images: images.operations,
     dataKeys,
     admit: (spec, options) => admitSpec({ driver, dataKeys }, spec, options),
+    enginePortAddress,
     verify: async (spec) => {
       for (const feature of all) await feature.verifySpec?.(spec, taskNamed(driver.peer.state(), spec.name)?.spec);
     },

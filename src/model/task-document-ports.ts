@@ -35,13 +35,14 @@ export function readPorts(entries: TaskDocument['ports'], runtime: TaskSpec['run
 }
 
 function readLongForm(entry: Extract<NonNullable<TaskDocument['ports']>[number], object>): Port {
-  const { mode, everyMachine, ...port } = entry;
+  const { mode, everyMachine, inherited, ...port } = entry;
   return {
     host: 0,
     protocol: 'tcp',
     ...port,
     ...(mode === 'ingress' && { mode }),
     ...(everyMachine && { everyMachine }),
+    ...(inherited && { inherited }),
   };
 }
 
@@ -66,7 +67,9 @@ function parseMapping(text: string): Port[] | string {
   }));
 }
 
-function addressProblem({ hostIp }: Port, runtime: TaskSpec['runtime']): string | undefined {
+function addressProblem({ hostIp, family }: Port, runtime: TaskSpec['runtime']): string | undefined {
+  if (family !== undefined && (hostIp !== undefined || runtime === 'process'))
+    return 'family needs a container, and a port without hostIp; leave it out';
   if (hostIp === undefined) return undefined;
   if (!IsIPv4(hostIp) && !IsIPv6(hostIp)) return `expected an IP address such as 127.0.0.1 or [::1], found '${hostIp}'`;
   return runtime === 'process'

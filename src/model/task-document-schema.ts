@@ -37,11 +37,21 @@ const Port = Type.Union(
       {
         container: Whole(1, 65535, 'Port the task listens on.'),
         host: Type.Optional(Whole(0, 65535, 'Port of the machine; 0 or left out means a free one.')),
-        hostIp: Type.Optional(Text('Address of the machine to publish on; all by default.', { maxLength: 45 })),
+        hostIp: Type.Optional(
+          Text('Address of the machine to publish on; by default as under Docker.', { maxLength: 45 }),
+        ),
         mode: Type.Optional(OneOf(['host', 'ingress'], 'ingress: answers on every machine; host by default.')),
         protocol: Type.Optional(OneOf(['tcp', 'udp'], 'tcp by default.')),
         everyMachine: Type.Optional(
           Type.Boolean({ description: 'With a loopback hostIp: answers at that address on every machine.' }),
+        ),
+        family: Type.Optional(
+          OneOf(['ipv4', 'ipv6', 'both'], 'Without hostIp: answers at all addresses of this kind.'),
+        ),
+        inherited: Type.Optional(
+          Type.Boolean({
+            description: 'Its address is the default of its network or engine. Set by the peer and by compose up.',
+          }),
         ),
       },
       { aliases: { target: 'container', published: 'host', host_ip: 'hostIp' } },

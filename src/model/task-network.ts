@@ -9,6 +9,13 @@ import { Aliases, DockerOn, MAX_NETWORKS, type NetworkAttachment, NetworkName, t
 
 export const DEFAULT_NETWORK = 'default';
 
+/** The first records version with `family` and `inherited` in ports, and with `icc` and `masquerade` in networks. */
+export const PORT_BINDINGS_VERSION = 15;
+/** Options of Docker's bridge driver. */
+export const HOST_BINDING_OPTION = 'com.docker.network.bridge.host_binding_ipv4';
+export const ICC_OPTION = 'com.docker.network.bridge.enable_icc';
+export const MASQUERADE_OPTION = 'com.docker.network.bridge.enable_ip_masquerade';
+
 const AttachmentDocument = Closed({
   name: NetworkName,
   aliases: Type.Optional(Aliases),
@@ -25,6 +32,10 @@ const AttachmentDocument = Closed({
   lan: Type.Optional(
     Type.Boolean({ description: "The task's floating address serves all ports, and is the source of its traffic." }),
   ),
+  icc: Type.Optional(
+    Type.Boolean({ description: "false: it and the network's other members do not reach each other." }),
+  ),
+  masquerade: Type.Optional(Type.Boolean({ description: 'false: it has no way out, but its ports are published.' })),
 });
 
 const NetworkDocument = Type.Object({
@@ -46,6 +57,16 @@ const NetworkDocument = Type.Object({
 export const NETWORK_DOCUMENT_FIELDS = NetworkDocument.properties;
 
 type Port = TaskSpec['ports'][number];
+
+/** The fields of a port that Docker binds to this address. */
+export function bindingAt(address: string): Pick<Port, 'hostIp' | 'family'> {
+  if (address === '0.0.0.0') return { family: 'ipv4' };
+  return address === '::' ? { family: 'ipv6' } : { hostIp: address };
+}
+
+/** The address to bind for it. Undefined for all addresses of both families. */
+export const boundAddress = ({ hostIp, family = 'both' }: Port): string | undefined =>
+  hostIp ?? { ipv4: '0.0.0.0', ipv6: '::', both: undefined }[family];
 
 export const isIngress = (port: Port): boolean => port.mode === 'ingress';
 /** Whether every machine opens it: an ingress port on all addresses, or one with `everyMachine` on a loopback address. */
@@ -69,6 +90,9 @@ export const networksOf = (spec: Pick<TaskSpec, 'networks'>): readonly NetworkAt
 /** Whether it has no way out of its networks. */
 export const isInternal = ({ networks }: Pick<TaskSpec, 'networks'>): boolean =>
   networks?.every(({ internal }) => internal) ?? false;
+/** Whether it must not run without the rules of the service network, which confine it. */
+export const isConfined = (spec: Pick<TaskSpec, 'networks'>): boolean =>
+  isInternal(spec) || networksOf(spec).some(({ icc, masquerade }) => icc === false || masquerade === false);
 /** Whether its floating address serves all ports of its container. */
 export const isOnLan = ({ networks }: Pick<TaskSpec, 'networks'>): boolean => networks?.some(({ lan }) => lan) ?? false;
 
@@ -101,12 +125,14 @@ export function withNetworking(
   const networks = (doc.networks ?? [])
     .filter((entry) => entry !== null)
     .map((entry): Static<typeof AttachmentDocument> => (typeof entry === 'string' ? { name: entry } : entry))
-    .map(({ dockerOn, internal, lan, ...entry }) => ({
+    .map(({ dockerOn, internal, lan, icc, masquerade, ...entry }) => ({
       aliases: [],
       ...entry,
       ...(dockerOn && { dockerOn }),
       ...(internal && { internal }),
       ...(lan && { lan }),
+      ...(icc === false && { icc }),
+      ...(masquerade === false && { masquerade }),
     }));
   const spec: TaskSpec = {
     ...base,
@@ -139,7 +165,9 @@ function networksProblem({ networks = [], runtime }: TaskSpec): string | undefin
 }
 
 function attachmentProblem(spec: TaskSpec): string | undefined {
-  for (const { name, address, internal, lan } of spec.networks ?? []) {
+  for (const { name, address, internal, lan, icc, masquerade } of spec.networks ?? []) {
+    if ((icc ?? masquerade) === false && networkMode(spec) !== 'bridge')
+      return `icc and masquerade of ${name} need a container on the service network; leave them out`;
     if ((address !== undefined || internal || lan) && networkMode(spec) !== 'bridge')
       return `address, internal and lan of ${name} need a container on the service network; leave them out`;
     if (address !== undefined && !isUnicastIpv4(address))

@@ -46,6 +46,10 @@ const NetworkAttachment = Closed({
   internal: Type.Optional(Type.Literal(true)),
   /** This network stands for the LAN: the task's floating address serves all ports, and is the source of its traffic. */
   lan: Type.Optional(Type.Literal(true)),
+  /** The members of this network do not reach each other through it. Since version 15, as is the next. */
+  icc: Type.Optional(Type.Literal(false)),
+  /** It has no way out, but its ports are published. */
+  masquerade: Type.Optional(Type.Literal(false)),
 });
 export type NetworkAttachment = Static<typeof NetworkAttachment>;
 
@@ -76,6 +80,10 @@ export const PortSpec = Closed({
   mode: Type.Optional(Type.Literal('ingress')),
   /** `hostIp` is a loopback address, at which it answers on every machine. Since records version 11. */
   everyMachine: Type.Optional(Type.Literal(true)),
+  /** Without `hostIp`, the addresses at which it answers. `both` overrides a default. Since version 15, as is the next. */
+  family: Type.Optional(Type.Enum(['ipv4', 'ipv6', 'both'])),
+  /** `hostIp` or `family` is the default of its network or engine. */
+  inherited: Type.Optional(Type.Literal(true)),
 });
 export const VolumeMount = Closed({
   name: Type.String({ pattern: NAME_PATTERN }),

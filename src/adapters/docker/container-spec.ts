@@ -14,7 +14,7 @@ import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '#model/stop-signal.ts';
 import { type ContainerBody, readHealthLabel } from './image-health.ts';
 import { addressLabel, networkHostConfig, networkingConfig, readAddressLabel } from './container-network.ts';
-import { isIngress } from '#model/task-network.ts';
+import { boundAddress, isIngress } from '#model/task-network.ts';
 
 // A replica's specification as the engine wants it, and its labels read back. container-options.ts adds the optional settings.
 
@@ -164,7 +164,8 @@ function hostConfig(
     // On the service network, the agent relays it. Outside, it answers on this machine only.
     if (p.everyMachine && replica.network !== undefined) continue;
     const key = `${p.container}/${p.protocol}`;
-    const address = p.hostIp === undefined ? {} : { HostIp: p.hostIp };
+    const HostIp = boundAddress(p);
+    const address = HostIp === undefined ? {} : { HostIp };
     bindings.set(key, [...(bindings.get(key) ?? []), { ...address, HostPort: p.host === 0 ? '' : String(p.host) }]);
   }
   return {

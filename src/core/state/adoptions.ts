@@ -27,6 +27,12 @@ export const AdoptionChoices = Closed({
   volumes: Type.Array(Closed({ service: Str(128), target: Str(1024) }), { maxItems: MAX_ADOPTED_MOUNTS }),
   /** The machine that they were adopted on keeps the services which may use its devices without naming them. */
   deviceHost: Type.Optional(Str(128)),
+  /** The addresses at which Docker published those ports of a service that name none. Since version 15. */
+  bindings: Type.Optional(
+    Type.Array(Closed({ service: Str(128), addresses: Type.Array(Str(45), { minItems: 1, maxItems: 2 }) }), {
+      maxItems: MAX_ADOPTED_MOUNTS,
+    }),
+  ),
   /** Of its services, unless the project's files give one. Since version 12. */
   priority: Type.Optional(Type.Integer({ minimum: -1000, maximum: 1000 })),
   /** Of one service, or else of all, unless the project's files choose. Since version 13. */

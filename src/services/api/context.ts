@@ -48,6 +48,8 @@ export interface ApiContext {
   readonly images: { resolve(spec: TaskSpec, before?: TaskSpec, id?: string): Promise<TaskSpec> };
   /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. A template's tasks get other names. */
   readonly admit: (spec: TaskSpec, options?: { readonly isTemplate: boolean }) => TaskSpec;
+  /** Where this machine's engine publishes a port that names no address, if its settings say. */
+  readonly enginePortAddress?: (network: 'default' | 'created') => string | undefined;
   /** That of the request, in routes that store specs. */
   readonly permit?: Permit | undefined;
   /** Throws if a feature finds that a submitted spec cannot work. It may take a while. */

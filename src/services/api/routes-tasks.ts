@@ -34,6 +34,7 @@ import { socketWarnings } from '#model/task-socket-view.ts';
 import { describeFault } from '#model/machine-faults.ts';
 import { activeFault, delayFaults } from './fault-view.ts';
 import { findTaskOrContainer } from './find-task.ts';
+import { withDefaultPortAddress } from './default-port-address.ts';
 
 /** How long `why` looks for the last output. */
 const QUOTE_TIMEOUT_MS = 5000;
@@ -54,7 +55,8 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
     });
   const state = ctx.driver.peer.state();
   const current = before ?? taskNamed(state, parsed.spec.name)?.spec;
-  const withSocket = withDefaultSocketView(ctx.driver.peer, parsed.spec, current);
+  const withPorts = withDefaultPortAddress(state, parsed.spec, before, ctx.enginePortAddress);
+  const withSocket = withDefaultSocketView(ctx.driver.peer, withPorts, current);
   const spec = withDefaultReplication(ctx.driver.clusterView(), withSocket, document, current);
   const released = withoutExplicitSignal(spec);
   if (!clusterSupports(state, 8)) return released;

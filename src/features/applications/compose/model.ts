@@ -121,9 +121,11 @@ export const StackNetwork = Type.Object({
   exists: Type.Boolean(),
   internal: Type.Boolean({ description: 'its tasks have it as an internal network' }),
   lan: Type.Boolean({ description: 'a task has it as a macvlan or ipvlan network' }),
+  icc: Type.Optional(Type.Literal(false, { description: 'its members do not reach each other' })),
+  masquerade: Type.Optional(Type.Literal(false, { description: 'it gives no way out' })),
   obstacle: Type.Optional(
     Type.Enum(['deployed', 'earlier-release', 'no-service-network', 'strategy'], {
-      description: 'why up ignores its fixed addresses and internal; deployed: the stack runs without them',
+      description: 'why up ignores its fixed addresses and refuses internal; deployed: the stack runs without them',
     }),
   ),
 });

@@ -32,10 +32,10 @@ export function withFreePorts(replica: DesiredReplica): DesiredReplica {
   if (ports.length === spec.ports.length) return replica;
   const rewritten = spec.ports.flatMap((port) => {
     if (!isIngress(port)) return port;
-    const { container, protocol } = port;
+    const { container, protocol, family } = port;
     if (ports.some((other) => other.container === container && other.protocol === protocol)) return [];
     ports.push(port);
-    return { container, protocol, host: 0 };
+    return { container, protocol, host: 0, ...(family && { family }) };
   });
   return { ...replica, spec: { ...spec, ports: rewritten } };
 }

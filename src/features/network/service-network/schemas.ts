@@ -23,5 +23,10 @@ export const DockerNetworksView = Type.Object({
   networks: Type.Array(Type.String()),
   lan: Type.Optional(Type.Array(Type.String(), { description: 'those with the driver macvlan or ipvlan' })),
   internal: Type.Optional(Type.Array(Type.String())),
+  options: Type.Optional(
+    Type.Array(Type.Object({ network: Type.String(), values: Type.Record(Type.String(), Type.String()) }), {
+      description: "the bridge driver's options that limit access",
+    }),
+  ),
 });
 export type DockerNetworksView = Static<typeof DockerNetworksView>;

@@ -112,7 +112,6 @@ describe('deployment', () => {
   }
 
   it.each([
-    ['internal: true', '{}', { internal: true }],
     ['driver: bridge', AT, { address: '192.0.2.9' }],
     ['driver: macvlan', AT, { lan: true }],
   ])('leaves a stack of an earlier release with %s as it is, until it is asked', (network, attachment, fields) => {
@@ -141,8 +140,23 @@ describe('deployment', () => {
     expect(up(file('internal: true')).networks).toMatchObject([{ internal: true }]);
   });
 
-  it('claims no protection without a service network', () => {
-    expect(cluster(11, false).up(file('internal: true')).warning).toContain('can still reach the outside');
+  it('closes the internal network of a stack that an earlier release left open', () => {
+    const { up, upgrade } = cluster(10);
+    expect(errorsOf(() => up(file('internal: true')))).toContain('upgrade all machines first');
+    expect(up(file('')).networks).toEqual(PLAIN);
+    upgrade(11);
+    expect(up(file('internal: true'))).toMatchObject({ action: 'update', networks: [{ internal: true }], warning: '' });
+  });
+
+  it.each([
+    ['internal', 'internal: true', { internal: true }],
+    ['enable_icc', 'driver_opts: {com.docker.network.bridge.enable_icc: "false"}', { icc: false }],
+    ['enable_ip_masquerade', 'driver_opts: {com.docker.network.bridge.enable_ip_masquerade: 0}', { masquerade: false }],
+  ])('honours %s, also as an external network, or refuses it without a service network', (key, network, fields) => {
+    expect(errorsOf(() => cluster(15, false).up(file(network)))).toContain(`${key} cannot be enforced`);
+    const { up } = cluster(15);
+    expect(up(file(`name: back, ${network}`))).toMatchObject({ networks: [fields], warning: '' });
+    expect(up(file('name: back, external: true'), 'other').networks).toMatchObject([fields]);
   });
 
   it('gives an external network the kind that it has in the cluster', () => {

@@ -8,7 +8,7 @@ import {
   wantedRules,
 } from '#features/network/service-network/core/iptables.ts';
 import { type CheckedNetwork, networkChecks } from '#features/network/service-network/service/checks.ts';
-import { engineUsesIptables } from '#features/network/service-network/service/engine-settings.ts';
+import { engineUsesIptables } from '#adapters/docker/engine-settings.ts';
 import type { IptablesState } from '#features/network/service-network/service/iptables.ts';
 import { faultFor } from '#model/fault-impact.ts';
 import { taskSpec } from '#test/model/fixtures.ts';

@@ -21,7 +21,9 @@ export function portsOf({ container }: Source, hasReplicas: boolean): string[] {
     ({ host, target }) => !hasReplicas && !asked.some((port) => port.host === host && port.target === target),
   );
   const ports = asked.map(({ address, host, target }) => {
-    const index = /^\d+$/.test(host) ? -1 : bound.findIndex((one) => one.target === target && one.address === address);
+    const index = /^\d+$/.test(host)
+      ? -1
+      : bound.findIndex((one) => one.target === target && [one.address, ''].includes(address));
     const published = index < 0 ? host : bound.splice(index, 1)[0]?.host;
     const prefix = address
       ? `${address.includes(':') ? `[${address}]` : address}:${published}:`

@@ -2,6 +2,7 @@ import type Docker from 'dockerode';
 import { sameValue } from '#core/state/stable.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
+import { bindingAt } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { portBindings, variablesOf, wordsOf } from './inspection.ts';
 import type { ServiceContainer } from './inventory.ts';
@@ -71,8 +72,10 @@ function portDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo): stri
   // Docker publishes no ports on internal or LAN networks either.
   if (spec.networks?.every(({ internal, lan }) => internal || lan)) return [];
   const text = (address: string | undefined, host: number, target: string): string =>
-    `${address ? `${address}:` : ''}${host ? `${host}->` : ''}${target}`;
-  const wanted = new Set(spec.ports.map((port) => text(port.hostIp, port.host, `${port.container}/${port.protocol}`)));
+    `${address && bindingAt(address).hostIp ? `${address}:` : ''}${host ? `${host}->` : ''}${target}`;
+  const wanted = new Set(
+    spec.ports.map((port) => text(port.inherited ? '' : port.hostIp, port.host, `${port.container}/${port.protocol}`)),
+  );
   // A task takes the first port of a range of host ports.
   const actual = new Set(
     portBindings(container.HostConfig.PortBindings).map(({ address, host, target }) =>

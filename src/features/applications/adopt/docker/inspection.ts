@@ -17,14 +17,26 @@ export function wordsOf(value: string | readonly string[] | null | undefined): s
   return words.length === 1 && words[0] === '' ? [] : words;
 }
 
-/** `address` is empty for all addresses, and `host` for a random port. `target` is like `80/tcp`. */
+/** `address` is empty for the default, and `host` for a random port. `target` is like `80/tcp`. */
 export const portBindings = (ports: Docker.PortMap | null | undefined) =>
   Object.entries(ports ?? {}).flatMap(([target, bindings]) =>
     (bindings ?? []).map(({ HostIp = '', HostPort = '' }) => ({
-      address: ['0.0.0.0', '::'].includes(HostIp) ? '' : HostIp,
+      address: HostIp,
       host: HostPort === '0' ? '' : HostPort,
       target,
     })),
   );
+
+/** The addresses at which the engine has published the ports that name none. Empty unless the container runs and has such a port. */
+export function defaultBindings({ HostConfig, NetworkSettings }: Docker.ContainerInspectInfo): string[] {
+  const asked = portBindings(HostConfig.PortBindings);
+  const isNamed = (port: (typeof asked)[number]): boolean =>
+    asked.some(
+      ({ address, host, target }) =>
+        address === port.address && target === port.target && [port.host, ''].includes(host),
+    );
+  const addresses = portBindings(NetworkSettings?.Ports).flatMap((port) => (isNamed(port) ? [] : port.address || []));
+  return [...new Set(addresses)].sort().slice(0, 2);
+}
 
 export const isAnonymous = (volume: string | undefined): boolean => /^[0-9a-f]{64}$/.test(volume ?? '');

@@ -4,6 +4,7 @@ import type Docker from 'dockerode';
 import type { ApiClient } from '#client/api-client.ts';
 import { type AdoptionChoices, MAX_ADOPTED_MOUNTS, REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { PORT_BINDINGS_VERSION } from '#model/task-network.ts';
 import type { ClusterView } from '#services/api/schemas.ts';
 import { loadProjectTools, type Prepared, type Project } from '#features/applications/compose/client.ts';
 import type { DeployRequest, DeployView } from '#features/applications/compose/schemas.ts';
@@ -12,6 +13,7 @@ import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { measureTree, type TreeSize } from '../copy/mirror.ts';
 import { isOurs } from '../docker/containers.ts';
 import { driftOf } from '../docker/drift.ts';
+import { defaultBindings } from '../docker/inspection.ts';
 import { isRunning, nameOf, projectOf, type ServiceContainer, usesNetworkOf } from '../docker/inventory.ts';
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
@@ -89,7 +91,8 @@ export async function planAdoption(
   const volumes = [...(await compareMounts(project, containers)), ...taken];
   const strangers = all.filter(({ Id }) => !containers.some(({ container }) => container.Id === Id));
   const machines = await listMachines(client, peer);
-  const isCurrent = (await client.get<ClusterView>('/v1/cluster')).version.current >= REMOTE_COPY_VERSION;
+  const version = (await client.get<ClusterView>('/v1/cluster')).version.current;
+  const isCurrent = version >= REMOTE_COPY_VERSION;
   if (!isCurrent && (flags.to ?? flags.backup) !== undefined)
     throw new TaskOrgError('wrong_version', '--to and --backup need this release on every machine', {
       hint: 'task-org cluster upgrade',
@@ -125,9 +128,11 @@ export async function planAdoption(
   if (receiver !== undefined && flags.to !== undefined) expectRoomOn(receiver, fates);
   const given = (name?: string) => flags.priority?.findLast((one) => one.project === name)?.priority;
   const priority = given(found.name) ?? given() ?? adoption?.choices?.priority;
+  const bindings = version >= PORT_BINDINGS_VERSION ? bindingsOf(containers, adoption?.choices) : [];
   const choices = {
     ...choicesOf(project, fates, volumes, machines[0].canReplicate),
     deviceHost: peer.name,
+    ...(bindings.length > 0 && { bindings }),
     ...(priority && { priority }),
     ...(backups.length > 0 && { backups }),
   };
@@ -273,6 +278,13 @@ async function expectStorable(withFlags: Project, withoutFlags: Project): Promis
       throw new TaskOrgError('invalid_input', `--storage: ${service} has a volume at ${path}, which adopt replicates`, {
         hint: 'a volume takes another kind only from x-task-org.mounts in the file',
       });
+}
+
+/** A stopped container has no bindings, so those of an earlier attempt count. */
+function bindingsOf(containers: readonly ServiceContainer[], earlier: AdoptionChoices | undefined) {
+  const found = containers.map(({ service, container }) => ({ service, addresses: defaultBindings(container) }));
+  const all = [...(earlier?.bindings ?? []), ...found.filter(({ addresses }) => addresses.length > 0)];
+  return [...new Map(all.map((one) => [one.service, one])).values()];
 }
 
 function choicesOf(

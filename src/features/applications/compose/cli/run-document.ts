@@ -104,7 +104,7 @@ export function oneOffDocument(document: Fields, service: Service, options: OneO
   // Addresses stay with the service.
   const attachment = ({ address: _fixed, lan: _lan, aliases, ...one }: Fields) => {
     if (options.useAliases) return { ...one, aliases };
-    return one.dockerOn || one.internal ? one : one.name;
+    return Object.keys(one).length > 1 ? one : one.name;
   };
   const volumes = (document.volumes ?? []) as readonly { readonly path: string }[];
   const mounts = service.volumes ?? [];

@@ -24,13 +24,20 @@ export function stackNetwork(state: ClusterState, stack: string, name: string): 
     ),
   );
   const [own, others] = [all.filter(({ isOwn }) => isOwn), all.filter(({ isOwn }) => !isOwn)];
-  const isDeployedWithout = own.length > 0 && !own.some(({ address, internal, lan }) => address ?? internal ?? lan);
+  const isDeployedWithout =
+    own.length > 0 &&
+    !own.some(
+      ({ address, internal, lan, icc, masquerade }) => (address ?? internal ?? lan ?? icc ?? masquerade) !== undefined,
+    );
+  const defining = others.length > 0 ? others : own;
   const obstacle =
     clusterObstacle(state) ?? (isDeployedWithout && !enforcesNetworks(state, stack) ? 'deployed' : undefined);
   return {
     exists: hasNetwork(state, name),
-    internal: (others.length > 0 ? others : own).some(({ internal }) => internal),
+    internal: defining.some(({ internal }) => internal),
     lan: all.some(({ lan }) => lan),
+    ...(defining.some(({ icc }) => icc === false) && { icc: false }),
+    ...(defining.some(({ masquerade }) => masquerade === false) && { masquerade: false }),
     ...(obstacle && { obstacle }),
   };
 }

@@ -1,12 +1,13 @@
 import { isUnset } from '#model/json.ts';
-import { isUnicastIpv4 } from '#model/task-network.ts';
+import { ICC_OPTION, isUnicastIpv4, MASQUERADE_OPTION } from '#model/task-network.ts';
 import { isLanDriver } from '#features/network/service-network/model.ts';
 import type { DockerNetworksView } from '#features/network/service-network/schemas.ts';
 import type { ComposeFile, Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { StackNetwork } from '../model.ts';
+import { gatewayNetwork, optionFields } from './network-options.ts';
 
-// Translates `ipv4_address`, `internal`, and the drivers macvlan and ipvlan.
+// Translates `ipv4_address`, the keys that limit access, and the drivers macvlan and ipvlan.
 
 type Network = NonNullable<ComposeFile['networks']>[string];
 
@@ -28,9 +29,17 @@ function fixedAddressesIn({ model, services }: Project, network: Network): strin
   );
 }
 
+/** The keys of a network that limit access. They are honoured or refused. */
+function limitsOf(network: Network): string[] {
+  const { icc = true, masquerade = true } = optionFields(network);
+  return [network.internal && 'internal', !icc && 'enable_icc', !masquerade && 'enable_ip_masquerade'].flatMap(
+    (key) => key || [],
+  );
+}
+
 export const networksToSettle = (project: Project): Network[] =>
   Object.values(project.model.networks ?? {}).filter(
-    (network) => network.external || network.internal || fixedAddressesIn(project, network).length > 0,
+    (network) => network.external || limitsOf(network).length > 0 || fixedAddressesIn(project, network).length > 0,
   );
 
 /**
@@ -49,16 +58,24 @@ export function settleNetwork(
     if (known?.lan || docker?.lan?.includes(name)) network.driver = 'macvlan';
     const isJoined = docker !== undefined && settings?.dockerOn === docker.machine;
     if (known?.internal || (isJoined && docker.internal?.includes(name))) network.internal = true;
+    network.driver_opts = {
+      ...(known?.icc === false && { [ICC_OPTION]: 'false' }),
+      ...(known?.masquerade === false && { [MASQUERADE_OPTION]: 'false' }),
+      ...docker?.options?.find((one) => one.network === name)?.values,
+    };
   }
   const obstacle = known?.obstacle;
   if (obstacle === undefined || !isEnforced(network) || (obstacle === 'deployed' && settings?.enforce)) return;
-  const addresses = fixedAddressesIn(project, network);
-  const effects = [
-    ...(network.internal ? ['internal is ignored, so its containers can still reach the outside'] : []),
-    ...(addresses.length > 0 ? [`ipv4_address is ignored, so nothing answers at ${addresses.join(', ')}`] : []),
-  ];
-  for (const effect of effects)
-    diagnostics[settings?.enforce ? 'error' : 'warn'](diagnostics.locate(network), `${effect}: ${OBSTACLES[obstacle]}`);
+  const limits = limitsOf(network);
+  if (obstacle === 'deployed' && limits.length > 0) return;
+  const [where, addresses] = [diagnostics.locate(network), fixedAddressesIn(project, network)];
+  for (const key of limits)
+    diagnostics.error(where, `${key} cannot be enforced: ${OBSTACLES[obstacle]}. To run without it, remove it`);
+  if (addresses.length > 0)
+    diagnostics[settings?.enforce ? 'error' : 'warn'](
+      where,
+      `ipv4_address is ignored, so nothing answers at ${addresses.join(', ')}: ${OBSTACLES[obstacle]}`,
+    );
   network['x-task-org'] = { ...settings, enforce: false };
 }
 
@@ -67,7 +84,7 @@ export function attachmentKind(
   project: Project,
   service: Service,
   key: string,
-): { address?: string; internal?: true; lan?: true } {
+): { address?: string; internal?: true; lan?: true; icc?: false; masquerade?: false } {
   const { diagnostics, model } = project;
   const [network = {}, attachment] = [model.networks?.[key], service.networks?.[key]];
   if (!isEnforced(network)) return {};
@@ -84,7 +101,13 @@ export function attachmentKind(
         diagnostics.locate(network, 'ipam'),
         "is ignored: addresses come from the cluster's range, except for an ipv4_address",
       );
-    return { ...(address && { address }), ...(network.internal && { internal: true }) };
+    const { icc = true, masquerade = true } = optionFields(network);
+    return {
+      ...(address && { address }),
+      ...(network.internal && { internal: true }),
+      ...(!icc && { icc }),
+      ...(!masquerade && gatewayNetwork(project, service) === key && { masquerade }),
+    };
   }
   if (address !== undefined) return { address, lan: true };
   diagnostics.warn(where, `it gets no address of the LAN in ${key}; give it an ipv4_address there`);

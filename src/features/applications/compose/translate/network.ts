@@ -1,12 +1,12 @@
 import { EXPOSE_PATTERN } from '#model/task-container.ts';
-import { canAnswerOnEveryMachine } from '#model/task-network.ts';
+import { bindingAt, canAnswerOnEveryMachine } from '#model/task-network.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { warnAboutNames } from './name-warnings.ts';
 import { attachmentKind, isLanNetwork } from './network-kinds.ts';
+import { defaultAddresses } from './network-options.ts';
 
 const MAX_EXPOSE_ENTRIES = 64;
-const ALL_ADDRESSES = ['', '0.0.0.0', '::'];
 
 export function networkFields(
   project: Project,
@@ -55,7 +55,7 @@ export function networkFields(
       ? [mode === 'bridge' ? 'default' : mode]
       : networks.map((one) => (one.lan ? { ...one, address: undefined } : one)),
     address,
-    ports: publishes ? portsOf(project, service) : [],
+    ports: publishes ? portsOf(project, name, service) : [],
     expose: exposeOf(project, service),
   };
 }
@@ -76,22 +76,35 @@ const linkAliases = ({ allServices }: Project, name: string): string[] =>
     .flatMap(({ links = [] }) => links)
     .flatMap((link) => (link.startsWith(`${name}:`) ? link.slice(name.length + 1) : []));
 
-function portsOf({ diagnostics, model }: Project, service: Service): unknown[] {
+function portsOf(project: Project, name: string, service: Service): unknown[] {
+  const { diagnostics, model } = project;
   const everyMachine = service['x-task-org']?.loopbackOnEveryMachine ?? model['x-task-org']?.loopbackOnEveryMachine;
-  const ports = (service.ports ?? []).map((port) => {
-    const { target: container, protocol, published = '', host_ip: hostIp = '', mode } = port;
+  // The owner asks for a floating address so that the LAN reaches the ports.
+  const defaults = service['x-task-org']?.address === undefined ? defaultAddresses(project, name, service) : [];
+  const ports = new Map<string, Record<string, unknown>>();
+  for (const port of service.ports ?? []) {
+    const { target: container, protocol, published = '', host_ip: written, mode } = port;
     const warn = (message: string): void => diagnostics.warn(diagnostics.locate(port), message);
     const [host = 0, rangeEnd] = published.split('-').map(Number);
     if (rangeEnd !== undefined) warn(`only port ${host} of the range is published`);
-    if (everyMachine && canAnswerOnEveryMachine({ host, hostIp }))
-      return { container, protocol, host, hostIp, everyMachine };
-    if (!ALL_ADDRESSES.includes(hostIp)) {
-      warn(`with the address ${hostIp}, it answers only on the machine that runs the service`);
-      return { container, protocol, host, hostIp };
+    const inherited = !written && defaults.length === 1;
+    for (const address of written ? [written] : defaults.length > 0 ? defaults : [undefined]) {
+      const { hostIp, family } = address === undefined ? {} : bindingAt(address);
+      const fields = { container, protocol, host, ...(inherited && { inherited }) };
+      const key = JSON.stringify([container, protocol, host, hostIp]);
+      if (hostIp === undefined) {
+        if (host === 0) warn('without a published port, it gets a free one on the machine that runs the service');
+        const earlier = ports.get(key);
+        // A port may be listed once for IPv4 and once for IPv6.
+        const kinds = earlier === undefined || earlier.family === family ? family : 'both';
+        ports.set(key, { ...fields, mode: host === 0 ? 'host' : mode, ...(kinds && { family: kinds }) });
+      } else if (everyMachine && canAnswerOnEveryMachine({ host, hostIp }))
+        ports.set(key, { ...fields, hostIp, everyMachine });
+      else {
+        warn(`with the address ${hostIp}, it answers only on the machine that runs the service`);
+        ports.set(key, { ...fields, hostIp });
+      }
     }
-    if (host === 0) warn('without a published port, it gets a free one on the machine that runs the service');
-    return { container, protocol, host, mode: host === 0 ? 'host' : mode };
-  });
-  // A port may be listed once for IPv4 and once for IPv6.
-  return [...new Map(ports.map((port) => [JSON.stringify(port), port])).values()];
+  }
+  return [...ports.values()];
 }

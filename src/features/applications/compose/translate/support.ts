@@ -1,5 +1,6 @@
 import { isUnset } from '#model/json.ts';
 import { isRecord } from '#model/schema-check.ts';
+import { HOST_BINDING_OPTION, ICC_OPTION, MASQUERADE_OPTION } from '#model/task-network.ts';
 import type { Diagnostics } from '../loader/diagnostics.ts';
 import { RESOURCE_KINDS } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
@@ -88,13 +89,18 @@ const SERVICE: Rule = {
 };
 
 const VALUE = works('name external file environment content');
+const NO_GATEWAY = 'is not supported; to close the network, remove it and use internal: true';
 const STORAGE =
   'is not supported: the cluster stores volumes itself; for a share, use driver_opts of the local driver, or mount it on the machines and bind its path';
 const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
   networks: {
     ...works('name external attachable enable_ipv4 internal ipam'),
     driver: warn('is ignored: every network spans the cluster', 'bridge', 'overlay', 'macvlan', 'ipvlan'),
-    driver_opts: works('parent'),
+    driver_opts: {
+      ...works(`parent ${HOST_BINDING_OPTION} ${ICC_OPTION} ${MASQUERADE_OPTION}`),
+      'com.docker.network.bridge.gateway_mode_ipv4': refuse(NO_GATEWAY, 'nat', 'nat-unprotected'),
+      'com.docker.network.bridge.inhibit_ipv4': refuse(NO_GATEWAY, 'false'),
+    },
   },
   volumes: {
     name: true,

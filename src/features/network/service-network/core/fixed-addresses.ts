@@ -16,7 +16,7 @@ export const fixedAddressesOf = ({ networks = [] }: Member): { network: string; 
 export function fixedAddressIndex<Owner extends { readonly spec: Member }>(owners: Iterable<Owner>) {
   const all = [...owners].flatMap((owner) => fixedAddressesOf(owner.spec).map((one) => ({ ...one, owner })));
   const byNetwork = Map.groupBy(all, ({ network }) => network);
-  return (member: Member) => networksOf(member).flatMap(({ name }) => byNetwork.get(name) ?? []);
+  return (member: Member) => networksOf(member).flatMap(({ name, icc = true }) => (icc && byNetwork.get(name)) || []);
 }
 
 export const fixedAddressRefusal = (network: string, address: string, problem: string): string =>

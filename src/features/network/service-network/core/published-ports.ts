@@ -33,7 +33,7 @@ export function addPublishedPorts(
     const targets = [local, all].find((list) => list.length > 0) ?? [vip];
     const isClaimed = spec.address !== undefined && floating.has(spec.address);
     if (isClaimed && isOnLan(spec)) floatingRules.push(`ip daddr ${spec.address} dnat to ${local[0] ?? vip}`);
-    for (const port of spec.ports) {
+    for (const port of spec.ports.filter(({ family }) => family !== 'ipv6')) {
       const { protocol, host, container } = port;
       if (isClaimed && !isOnLan(spec) && port.hostIp === undefined)
         floatingRules.push(

@@ -17,6 +17,9 @@ import { isLanDriver, MAX_RELAYED, type RelayedEndpoint } from '../model.ts';
 import type { DockerNetworksView } from '../schemas.ts';
 import { messageOf } from './programs.ts';
 import { RelayContainers } from './relay-containers.ts';
+import { HOST_BINDING_OPTION, ICC_OPTION, MASQUERADE_OPTION } from '#model/task-network.ts';
+
+const LIMITING_OPTIONS = [HOST_BINDING_OPTION, ICC_OPTION, MASQUERADE_OPTION];
 
 const POLL_MS = 2000;
 const RETRY_MS = 10_000;
@@ -34,6 +37,10 @@ export async function listDockerNetworks(): Promise<Omit<DockerNetworksView, 'ma
     networks: own.map(({ Name }) => Name),
     lan: own.flatMap(({ Name, Driver }) => (isLanDriver(Driver) ? Name : [])),
     internal: own.flatMap(({ Name, Internal }) => (Internal ? Name : [])),
+    options: own.flatMap(({ Name, Options }) => {
+      const values = Object.entries(Options ?? {}).filter(([key]) => LIMITING_OPTIONS.includes(key));
+      return values.length === 0 ? [] : { network: Name, values: Object.fromEntries(values) };
+    }),
   };
 }
 

@@ -1,3 +1,4 @@
+import { engineUsesIptables } from '#adapters/docker/engine-settings.ts';
 import {
   dropsByDefault,
   engineForwards,
@@ -9,7 +10,6 @@ import {
   wantedRules,
 } from '../core/iptables.ts';
 import type { Topology } from '../core/links.ts';
-import { engineUsesIptables } from './engine-settings.ts';
 import { perGeneration } from './netlink.ts';
 import { attempt, isInstalled, run } from './programs.ts';
 
