@@ -299,6 +299,7 @@ describe('no decision reads a message', () => {
     /^src\/model\/yaml-source\.ts$/, // JSON.parse
     /^src\/features\/compute\/code-runs\/sandbox-check\.ts$/, // bubblewrap
     /^src\/features\/network\/service-network\/service\/firewall\.ts$/, // nft
+    /^src\/features\/network\/sites\/core\/closings\.ts$/, // the decisions of 0.8.0
   ];
 
   it('in the source', () => {

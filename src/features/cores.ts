@@ -17,6 +17,7 @@ import { domainsCore } from './network/https-domains/core.ts';
 import { gitCore } from './applications/git/core.ts';
 import { keyRotationCore } from './cluster/key-rotation/core.ts';
 import { networkCore } from './network/service-network/core.ts';
+import { sitesCore } from './network/sites/core.ts';
 import { projectVolumesCore } from './data/project-volumes/core.ts';
 import { offsiteCore } from './data/offsite/core.ts';
 import { outagesCore } from './monitoring/outages/core.ts';
@@ -73,4 +74,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   deletedHoldersCore,
   stackCopiesCore,
   containerFilesCore,
+  sitesCore,
 ];

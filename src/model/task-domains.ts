@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from './closed.ts';
+import { SITE_FIELDS } from './task-sites.ts';
 
 // The `domains` field of a task. The patterns admit no character that means anything in a Caddyfile.
 
@@ -36,6 +37,7 @@ export type TaskDomain = Static<typeof TaskDomain>;
 
 /** Since version 10. */
 export const DOMAIN_SPEC_FIELDS = {
+  ...SITE_FIELDS,
   domains: Type.Optional(Type.Array(TaskDomain, { minItems: 1, maxItems: MAX_PER_TASK })),
   /** The cluster runs it for the domains, and it needs no allow-list. No task document has this field. */
   managed: Type.Optional(Type.Literal(true)),
@@ -55,7 +57,7 @@ export const DOMAIN_DOCUMENT_FIELDS = {
       Type.Union([Type.String({ maxLength: 600 }), LongForm], {
         expected: 'NAME[:PORT][/PATH], or {name, port, path, directives, issuer}',
       }),
-      { maxItems: MAX_PER_TASK, description: 'Names at which every machine serves it over HTTPS.' },
+      { maxItems: MAX_PER_TASK, description: 'Names at which every machine of its site serves it over HTTPS.' },
     ),
   ),
 };

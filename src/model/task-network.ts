@@ -3,6 +3,7 @@ import { IsIPv4 } from 'typebox/format';
 import { Closed } from './closed.ts';
 import { formatEndpoint, isLoopback } from './endpoint.ts';
 import type { FieldIssue } from './errors.ts';
+import { SITE_FIELDS } from './task-sites.ts';
 import { Aliases, DockerOn, MAX_NETWORKS, type NetworkAttachment, NetworkName, type TaskSpec } from './task-spec.ts';
 
 // The `networks` and `address` fields of a task, and its ingress ports.
@@ -39,6 +40,7 @@ const AttachmentDocument = Closed({
 });
 
 const NetworkDocument = Type.Object({
+  ...SITE_FIELDS,
   networks: Type.Optional(
     Type.Array(
       Type.Union([NetworkName, AttachmentDocument], {
@@ -137,6 +139,7 @@ export function withNetworking(
   const spec: TaskSpec = {
     ...base,
     ...(networks.length > 0 && { networks }),
+    ...(doc.publishOn !== undefined && { publishOn: doc.publishOn }),
     ...(doc.address !== undefined && { address: doc.address, onPartition: doc.onPartition ?? 'stop' }),
   };
   issues.push(...networkIssues(spec));

@@ -43,10 +43,15 @@ function hostOf(ip: string, machine: string, { hostname, isForwarded, self, node
 }
 
 /** Domains, then ports. A replica's own port is left out if a stable one leads to it. */
-export function addressesOf(task: Pick<TaskView, 'domains' | 'endpoints' | 'slots'>, from: Viewpoint): Address[] {
+export function addressesOf(
+  task: Pick<TaskView, 'domains' | 'endpoints' | 'publishedOn' | 'slots'>,
+  from: Viewpoint,
+): Address[] {
   const running = task.slots.filter(({ state }) => state === 'running');
   const isWitness = from.nodes.some(({ name, role }) => name === from.self && role === 'witness');
-  const entry = (isWitness && running[0]?.node) || from.self;
+  const nearest = (isWitness && running[0]?.node) || from.self;
+  const { publishedOn = [nearest] } = task;
+  const entry = publishedOn.includes(nearest) ? nearest : (publishedOn[0] ?? '');
   const address = (ip: string, port: number, target: string, machine: string, where: string): Address => {
     const host = hostOf(ip, machine, from);
     const container = Number.parseInt(target, 10);

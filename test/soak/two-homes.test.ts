@@ -41,6 +41,8 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('examples/uploads in two homes 
     await cluster.form();
     // So that every write crosses the relay.
     await taskOrg('node', 'drain', nodeName(VM));
+    // It is deployed on the VM, and the homes have clients too.
+    app.addSettings('publishOn: all', lab.paths(CLIENT).log);
     await taskOrg('compose', 'up', '--wait', '--wait-timeout', '180');
     client = new Uploader(lab, VM, CLIENT);
     await client.more(5);

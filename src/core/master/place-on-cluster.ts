@@ -6,6 +6,7 @@ import { slotText } from '../lease/keys.ts';
 import { type PlaceOptions, place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
 import { dataSetLocation } from '../state/data-location.ts';
+import { whyBarred } from '../state/descriptors.ts';
 import { withHostPins } from '../state/host-pins.ts';
 import { peerName } from '../state/peer-name.ts';
 import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts';
@@ -88,6 +89,13 @@ function withInSyncCopies(state: ClusterState, request: PlacementRequest): Place
   return { ...request, inSync: { nodes: data.inSync, names } };
 }
 
+/** Most tasks open no port on their own machine, and are barred from none. */
+export function withBarredMachines(state: ClusterState, request: PlacementRequest): PlacementRequest {
+  const { ports, address, networks } = request.spec;
+  if (ports.length === 0 && address === undefined && networks?.[0]?.name !== 'host') return request;
+  return { ...request, whyBarred: (node) => whyBarred(state, request.spec, node) };
+}
+
 function withMeasuredNeed(state: ClusterState, request: PlacementRequest): PlacementRequest {
   const need = state.tasks.get(request.taskId as TaskId)?.need;
   return need === undefined ? request : { ...request, measured: unreservedNeed({ spec: request.spec, need }) };
@@ -114,7 +122,7 @@ export function placeOnCluster(
   schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
 ): Map<string, Placement> {
   const { candidates, imagesElsewhere } = placeable(ctx, on);
-  const pinned = withHostPins(ctx.state, withGroups(ctx.state, requests));
+  const pinned = withHostPins(ctx.state, withGroups(ctx.state, requests)).map((r) => withBarredMachines(ctx.state, r));
   const grouped = withHostPaths(ctx, pinned, candidates, on.isReachable).map((r) =>
     withMeasuredNeed(ctx.state, on.ignoreInSync ? r : withInSyncCopies(ctx.state, r)),
   );

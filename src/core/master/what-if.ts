@@ -25,7 +25,7 @@ import { type FailoverPlan, planFailover, requestOf } from './failover-plan.ts';
 import { createFleet } from './fleet.ts';
 import { withGroups } from './groups.ts';
 import { withHostPaths } from './host-paths.ts';
-import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
+import { fleetOf, placeOnCluster, withBarredMachines } from './place-on-cluster.ts';
 import { separatedWithout } from './reach.ts';
 import { isRetriedByJob } from './preemption.ts';
 import { machineWithUnsavedData } from '../state/unsaved-data.ts';
@@ -228,7 +228,7 @@ export function couldGoOn(
     fleet.hold(`${taskId}.${slot}`, node, state.tasks.get(taskId), false);
   const candidate = fleet.candidate({ state, facts }, node);
   if (candidate === undefined) return false;
-  const group = withGroups(state, [requestOf(state, { task, slot })]);
+  const group = withGroups(state, [requestOf(state, { task, slot })]).map((one) => withBarredMachines(state, one));
   const requests = withHostPaths({ state, facts }, group, [candidate], (id) => id === node);
   return place(requests, [candidate], { imagesElsewhere: group.map(({ spec }) => spec.image) }).every(({ ok }) => ok);
 }

@@ -168,6 +168,13 @@ const hostPort: Filter = {
   cause: (slot, { candidate }) => ({ kind: 'port-in-use', ports: takenPorts(slot, candidate) }),
 };
 
+const site: Filter = {
+  name: 'site',
+  passes: (slot, { candidate }) => slot.request.whyBarred?.(candidate.id) === undefined,
+  reason: (slot, { candidate }) => slot.request.whyBarred?.(candidate.id) ?? '',
+  summary: (_slot, one) => `${verb(one, 'does', 'do')} not publish its ports (publishOn adds machines)`,
+};
+
 const replicaLimit: Filter = {
   name: 'replicas per machine',
   passes: (slot, { candidate }) =>
@@ -176,7 +183,7 @@ const replicaLimit: Filter = {
   summary: (slot, one) => `${verb(one, 'has', 'have')} ${plural(replicaLimitPerNode(slot.spec), 'replica')} already`,
 };
 
-const SUITS = [constraint, runtime, fence, ...HOST_FILTERS, ...REPLICATION_FILTERS, platformFilter];
+const SUITS = [constraint, site, runtime, fence, ...HOST_FILTERS, ...REPLICATION_FILTERS, platformFilter];
 export const FAULT_RULE = createFaultFilter([...SUITS, device]);
 
 export const FILTERS: readonly Filter[] = [

@@ -62,6 +62,8 @@ export interface PlacementRequest {
   readonly beside?: { readonly taskIds: readonly string[]; readonly paths: string };
   /** Why machines cannot provide its binds. Absent: those that have the paths can. */
   readonly pathProblems?: ReadonlyMap<NodeId, string>;
+  /** Why a machine must not open its ports. */
+  readonly whyBarred?: (node: NodeId) => string | undefined;
   /** Of a slot with a replicated volume: the only machines that have all of its writes. */
   readonly inSync?: { readonly nodes: readonly NodeId[]; readonly names: string };
   readonly taskId: string;

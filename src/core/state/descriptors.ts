@@ -98,6 +98,11 @@ export function whyAwaitsMachine(...args: Parameters<NonNullable<ApplyHook['awai
   return args[0].catalog.hooks.flatMap((hook) => hook.awaitsMachine?.(...args) ?? [])[0];
 }
 
+/** See `ApplyHook.whyBarred`. */
+export function whyBarred(...args: Parameters<NonNullable<ApplyHook['whyBarred']>>): string | undefined {
+  return args[0].catalog.hooks.find((hook) => hook.whyBarred)?.whyBarred?.(...args);
+}
+
 export const seedsOfFeatures = (state: ClusterState): string[] =>
   state.catalog.hooks.flatMap((hook) => (clusterSupports(state, 9) && hook.seedsInUse?.(state)) || []);
 

@@ -123,6 +123,8 @@ export interface ApplyHook {
   trialMs?(state: ClusterState, node: NodeId): number | undefined;
   /** Why the slot stays with a machine that is down on purpose, instead of starting elsewhere without its newest data. */
   awaitsMachine?(state: ClusterState, slot: TaskSlot, isUp: (node: NodeId) => boolean): string | undefined;
+  /** Why no replica of the task may be placed on the machine. It continues a sentence about that machine. */
+  whyBarred?(state: ClusterState, spec: TaskSpec, node: NodeId): string | undefined;
   /** The machine was switched off after its last backups, and has not returned since. */
   isOffAndSaved?(state: ClusterState, node: NodeId): boolean;
   /** This feature's long operations. Listing them must take time in proportion to their number. */

@@ -330,6 +330,11 @@ export const WhatIfView = Type.Object({
   ),
   items: Type.Array(LossView),
   shortfall: Type.Optional(Type.Object({ problem: Type.String() }, { description: 'absent if everything has room' })),
+  unpublished: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'tasks whose ports no other machine in reach publishes; absent if there are none',
+    }),
+  ),
   circles: Type.Optional(
     Type.Array(Type.Object({ task: Type.String(), problem: Type.String() }), {
       description: 'what the failover needs from tasks that cannot run before it; absent if there is nothing',

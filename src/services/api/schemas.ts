@@ -171,6 +171,11 @@ export const TaskView = Type.Object({
   endpoints: Type.Optional(
     Type.Array(Type.String(), { description: 'floating address and ingress ports, such as *:8080->80/tcp' }),
   ),
+  publishedOn: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'the only machines at which its ports answer; absent if all publish them',
+    }),
+  ),
   domains: Type.Optional(
     Type.Array(Type.String(), { description: 'where it is served over HTTPS: NAME or NAME/PATH' }),
   ),

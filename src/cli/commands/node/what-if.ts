@@ -154,6 +154,8 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
     const then = y.runsOn === null ? `wait: ${y.reason}` : `run on ${y.runsOn}`;
     print(`${name(y)} on ${y.node} would yield to ${y.yieldsTo}, and ${then}`);
   }
+  if (found.unpublished)
+    print(`No other machine publishes the ports and domains of ${found.unpublished.join(', ')}; publishOn adds one.`);
   for (const { problem } of found.circles ?? []) print(`Circular dependency: ${problem}.`);
   if (found.shortfall) print(`Not everything fits: ${found.shortfall.problem}.`);
   for (const plan of found.plans ?? []) print(describePlan(plan));

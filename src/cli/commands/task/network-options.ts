@@ -6,6 +6,7 @@ export interface NetworkOptions {
   network?: string[];
   networkAlias?: string[];
   address?: string;
+  publishOn?: string[];
   domain?: string[];
 }
 
@@ -18,6 +19,12 @@ export function addNetworkOptions(command: Command): void {
   command
     .option('--network <name>', 'network to join, or host or none; may be repeated', collect, [])
     .option('--network-alias <name>', 'another name for the task in its networks', collect, [])
+    .option(
+      '--publish-on <machine>',
+      'also publish on this machine of another site, or all; may be repeated',
+      collect,
+      [],
+    )
     .option('--address <ip>', 'floating LAN address that moves with the task')
     .option('--domain <name>', 'serve it over HTTPS at NAME[:PORT][/PATH]; may be repeated', collect, []);
 }
@@ -40,12 +47,14 @@ export function networkDocument({
   networkAlias: aliases = [],
   address,
   domain = [],
+  publishOn = [],
 }: NetworkOptions): Record<string, unknown> {
   const names = network.length === 0 && aliases.length > 0 ? ['default'] : network;
   return {
     ports: publish.map(portDocument),
     networks: names.map((name) => (aliases.length > 0 ? { name, aliases } : name)),
     address,
+    ...(publishOn.length > 0 && { publishOn: publishOn.includes('all') ? 'all' : publishOn }),
     ...(domain.length > 0 && { domains: domain }),
   };
 }

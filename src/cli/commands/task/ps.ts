@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { summarizeReplication, taskLosesNothing, worstReplication } from '#features/data/replication/text.ts';
+import { onlyOn } from '#model/task-sites.ts';
 import { describeCopies, wantedSlots } from '#services/api/copies-text.ts';
 import { describeOffsiteCopy } from '#features/data/offsite/text.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
@@ -22,7 +23,7 @@ const ports = (t: TaskView): string =>
     ...new Set(
       t.slots.flatMap((s) => s.ports.map((p) => `${addressPrefix(p.hostIp)}${p.host}->${p.container}/${p.protocol}`)),
     ),
-  ].join(', ');
+  ].join(', ') + onlyOn(t.publishedOn);
 
 function verifiedOf({ data }: TaskView): string {
   if (data?.verifiedError || data?.comparedError) return 'FAILED';

@@ -174,7 +174,9 @@ export type FilesDeployed = Static<typeof FilesDeployed>;
 export const ServiceView = Type.Object({
   ...TaskView.properties,
   service: Type.String({ description: 'empty for the task that holds the shared volumes of a group' }),
-  ingress: Type.Array(Type.String(), { description: 'ports that answer on every machine, as 8080->80/tcp' }),
+  ingress: Type.Array(Type.String(), {
+    description: 'ports that answer on every machine of its site, as 8080->80/tcp',
+  }),
   loopbackPorts: Type.Optional(Type.Array(PortSpec, { description: 'ports on the loopback address of every machine' })),
   progress: Type.String({ description: 'waiting | started | unhealthy | ready | stopped | failed' }),
   unhealthyDependency: Type.Optional(Type.String({ description: 'the unhealthy service that it waits for' })),

@@ -75,6 +75,7 @@ const replicaFields = (spec: TaskSpec): object => ({
   noBackup: undefined,
   domains: undefined,
   expose: undefined,
+  publishOn: undefined,
   job: undefined,
   imagePins: undefined,
   replicas: undefined,

@@ -86,6 +86,7 @@ const DESCRIPTIONS: { readonly [Field in keyof TaskSpec]?: Describe } = {
   domains: items('domains', ({ name, directives }) =>
     entry('x-task-org.domains', name, directives !== undefined && `directives ${fingerprint(directives)}`),
   ),
+  publishOn: ({ spec: { publishOn = [] } }) => [publishOn].flat().map((one) => entry('x-task-org.publishOn', one)),
   networks,
   hostname: networks,
   namespaces: ({ spec: { namespaces = {} } }) =>

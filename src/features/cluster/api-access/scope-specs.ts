@@ -56,6 +56,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
     subject.spec.networks?.[0]?.name === 'host' ? hostAccess(subject) : unlessDeployed(networkProblem)(subject),
   hostname: unlessDeployed(networkProblem),
   domains: unlessDeployed(domainProblem),
+  publishOn: publishOnProblem,
   managed: hostAccess,
   address: unlessDeployed(() => 'a floating address could be that of another task or host'),
   ports: unlessDeployed(({ scope, spec }) =>
@@ -121,6 +122,20 @@ const referenceProblem = ({ scope, stack, spec }: Subject, kind: string): Return
     const stored = one.kind === kind ? scope.lookups.secret(scope.state, one.kind, one.source) : undefined;
     return stored !== undefined && stored.stack !== stack && `${one.source} is not a ${kind} of the stack`;
   });
+
+/** It may keep or narrow what an unlimited token has deployed, but not add a port or a domain to that. */
+function publishOnProblem({ scope, spec, isUnchanged }: Subject): ReturnType<Rule> {
+  const before = taskNamed(scope.state, spec.name)?.spec;
+  const isWithin = <T>(now: readonly T[] = [], old: readonly T[] = []): boolean =>
+    now.every((one) => old.some((other) => sameValue(one, other)));
+  const [now, old] = [spec.publishOn, before?.publishOn];
+  // A one-off task has the settings of its service.
+  const isNarrower = (before === undefined && isUnchanged) || old === 'all' || (now !== 'all' && isWithin(now, old));
+  if (!isNarrower) return 'it opens ports and domains at other sites';
+  const opensMore =
+    before !== undefined && !(isWithin(spec.ports, before.ports) && isWithin(spec.domains, before.domains));
+  return opensMore && now?.length !== 0 && 'it would open a new port or domain at other sites';
+}
 
 /** A path below another's name, or a name under its wildcard, would get that one's requests and cookies. */
 function domainProblem({ scope, spec }: Subject): ReturnType<Rule> {

@@ -1,12 +1,14 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { formatDuration } from '#model/human-units.ts';
+import { SITES_VERSION } from '#model/task-sites.ts';
 import { followMachines, printMachines } from '#terminal/machine-turns.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
 import { showProgress } from '#terminal/progress.ts';
 import { type Artifact, type OpenRelease, openRelease } from '#features/cluster/local-install/client.ts';
 import { artifactName } from '#features/cluster/local-install/model.ts';
+import { apiSource, confirmClosings } from '#features/network/sites/client.ts';
 import { FILE_TYPE, type InstallationList, SPACE_HINT, trialMs, type UpgradePlan, type UpgradeView } from './model.ts';
 
 const PATH = '/v1/cluster/upgrade';
@@ -61,7 +63,7 @@ async function awaitSilentTrial(client: ApiClient): Promise<void> {
   }
 }
 
-async function start(client: ApiClient, source: string, timeoutMs: number): Promise<UpgradeView> {
+async function start(client: ApiClient, source: string, timeoutMs: number, yes?: boolean): Promise<UpgradeView> {
   const release = await openRelease(source);
   await awaitSilentTrial(client);
   const machines = await client.get<InstallationList>('/v1/cluster/installations');
@@ -70,6 +72,7 @@ async function start(client: ApiClient, source: string, timeoutMs: number): Prom
     ({ installation: one }) => (one?.release !== release.id && one?.shortage) || [],
   );
   if (shortages.length > 0) throw new TaskOrgError('disk_full', shortages.join('; '), { hint: SPACE_HINT });
+  if (release.records >= SITES_VERSION) await confirmClosings(apiSource(client), yes);
   for (const artifact of artifacts) await upload(client, artifact);
   const plan: UpgradePlan = {
     release: { id: release.id, version: release.version, records: release.records },
@@ -108,12 +111,12 @@ function detailOf({ state, detail, presence }: UpgradeView['items'][number], upg
 export async function upgradeCommand(
   client: ApiClient,
   source: string | undefined,
-  options: { readonly timeout: number; readonly format: string; readonly cancel?: boolean },
+  options: { readonly timeout: number; readonly format: string; readonly cancel?: boolean; readonly yes?: boolean },
 ): Promise<void> {
   const view =
     source === undefined
       ? await client.json<UpgradeView>(options.cancel ? 'DELETE' : 'GET', PATH)
-      : await follow(client, await start(client, source, options.timeout * 1000));
+      : await follow(client, await start(client, source, options.timeout * 1000, options.yes));
   const { release, state } = view;
   const items = view.items.map((one) => ({ ...one, detail: detailOf(one, view), release, upgrade: state }));
   printMachines(items, options.format);

@@ -48,7 +48,12 @@ async function provision(operation: (typeof OPERATIONS)[number][0], options: Opt
   const { sshMachine } = await import('./ssh-machine.ts');
   const machines = hosts.map((host) => sshMachine(host, release, options.sshConfig, note));
   const offer = options.installPackages === false ? undefined : packageOffer(options.installPackages);
-  const items = await (await import('./operations.ts'))[operation](machines, options.timeout * 1000, offer);
+  const [operations, timeoutMs] = [await import('./operations.ts'), options.timeout * 1000];
+  const items = await (operation === 'upgrade'
+    ? operations.upgrade(machines, timeoutMs, async (cluster) =>
+        (await import('#features/network/sites/client.ts')).confirmClosings(cluster, options.yes),
+      )
+    : operations[operation](machines, timeoutMs, offer));
   printList(
     { items },
     [

@@ -3,10 +3,12 @@ import { Poll } from '#terminal/poll.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { type ServiceStatus, whyNotReady } from '#features/cluster/local-install/client.ts';
 import type { MissingPackages } from './packages.ts';
+import type { ClusterSource } from '#features/network/sites/client.ts';
+import { type RemoteCli, sshSource } from './cluster-source.ts';
 
 // `cluster up`, `down` and `upgrade`. They keep no state: each run starts from what the hosts report.
 
-export interface Machine {
+export interface Machine extends RemoteCli {
   readonly label: string;
   /** Copies this release, unless it is there. Does not touch a running peer. */
   ship(): Promise<void>;
@@ -159,7 +161,12 @@ export async function up(machines: readonly Machine[], timeoutMs: number, offer?
   return report.rows;
 }
 
-export async function upgrade(machines: readonly Machine[], timeoutMs: number): Promise<HostResult[]> {
+/** `confirm` may refuse by throwing, before any peer is touched. */
+export async function upgrade(
+  machines: readonly Machine[],
+  timeoutMs: number,
+  confirm?: (cluster: ClusterSource) => Promise<void>,
+): Promise<HostResult[]> {
   const report = new Report(machines, 'another host failed');
   const known = new Map<Machine, ServiceStatus>();
   const prepared = await report.each(machines, async (machine) => {
@@ -169,6 +176,9 @@ export async function upgrade(machines: readonly Machine[], timeoutMs: number): 
     known.set(machine, status);
   });
   if (prepared.length < machines.length) return report.rows;
+  const members = new Map([...known].flatMap(([machine, { cluster }]) => (cluster ? [[cluster.self, machine]] : [])));
+  const [member] = members.values();
+  if (member !== undefined) await confirm?.(sshSource(member, members));
   // A peer that is down goes first, so that a second run repairs a failed upgrade. The master goes last.
   const rank = (machine: Machine): number => {
     const cluster = known.get(machine)?.cluster;

@@ -50,6 +50,11 @@ export function sshMachine(
   };
   const cli = (...args: string[]): string =>
     `cli "$release" ${[...(host.dataDir === undefined ? [] : ['--data-dir', host.dataDir]), ...args].map(quoteWord).join(' ')}`;
+  /** All lines, which `run` would cut down to the last. */
+  const outputOf = async (script: string): Promise<string> => {
+    const line = await run(`out=$(${script}) || exit; echo; echo "$out" | base64 | tr -d '\\n'`);
+    return Buffer.from(line, 'base64').toString();
+  };
   /** What `ship` found. Undefined on a host without the Debian package. */
   let debian: 'current' | 'outdated' | undefined;
   return {
@@ -63,6 +68,8 @@ export function sshMachine(
       await run(debian ? SAVE_DEB : unpackScript(shipment), shipment.bytes);
     },
     status: async () => JSON.parse(await run(cli('service', 'status', '--format', 'json'))) as ServiceStatus,
+    query: (...args) => outputOf(cli(...args)),
+    savedFirewall: () => outputOf(`${WITH_SBIN}; iptables-save 2>/dev/null || true`),
     missingPackages: async () => parseMissing(await run(`${WITH_SBIN}\n${findMissingScript()}`)),
     installPackages: async (script) => {
       say(`${label}: installing packages`);

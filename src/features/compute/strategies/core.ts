@@ -21,6 +21,7 @@ import {
   strategies,
 } from './model/records.ts';
 
+export { instances };
 export { passingReports, strategyOutcomes } from './core/outcomes.ts';
 export { hasStableNames, relays, type StableName, stableNames, type Target } from './core/stable-names.ts';
 

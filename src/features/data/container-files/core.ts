@@ -158,6 +158,7 @@ const CLUSTER_FIELDS: ReadonlySet<string> = new Set([
   'onNodeLoss',
   'onPartition',
   'priority',
+  'publishOn',
   'replication',
   'runsWith',
 ]);

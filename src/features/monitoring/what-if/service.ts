@@ -12,6 +12,7 @@ import { viewSeparated } from '#services/api/views-relays.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import { shortfallOf } from '#features/cluster/capacity/core.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { publishedOnlyBy } from '#features/network/sites/core.ts';
 import { findCircles } from './core/circles.ts';
 import { keepNamesResolved, surroundingsOf } from './service/surroundings.ts';
 import { startViews } from './service/views.ts';
@@ -54,9 +55,11 @@ export function createWhatIfService(ctx: FeatureContext): FeatureService {
           const images = soleImages(peer.state().tasks.values(), machines).filter((one) => one.node === node);
           const shortfall = step.value.hasMajority ? shortfallOf(driver.clusterView(), node) : undefined;
           const circles = findCircles(step.value.losses, step.value.hasMajority, surroundingsOf(ctx, views));
+          const unpublished = publishedOnlyBy(peer.state(), node, isAlive);
           return {
             ...viewWhatIf(peer, looks, nodeName(peer, node), step.value, reported),
             ...(shortfall && { shortfall }),
+            ...(unpublished.length > 0 && { unpublished }),
             ...(circles.length > 0 && { circles }),
             ...(separates.length > 0 && { separates }),
             ...(images.length > 0 && { soleImages: images.map(({ image, tasks }) => ({ image, tasks })) }),

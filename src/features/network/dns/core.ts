@@ -13,6 +13,8 @@ type Port = ReplicaFact['ports'][number];
 export interface ReplicaEntry {
   readonly slot: number;
   readonly machine: MachineEntry;
+  /** The machines that publish its ingress ports, if its own does not. */
+  readonly entrances?: readonly MachineEntry[] | undefined;
   readonly healthy: boolean;
   /** Whether the task's stable address leads to it. Absent: if it is healthy. */
   readonly isTarget?: boolean;
@@ -152,7 +154,8 @@ function externalRecords(task: TaskEntry): ZoneRecord[] {
   const name = dnsName(task.name);
   const healthy = task.replicas.filter((replica) => replica.healthy);
   // A task may not listen on IPv6, so it gets its machine's first address only.
-  const addressOf = ({ machine }: ReplicaEntry): string[] => machine.addresses.slice(0, 1);
+  const addressOf = ({ machine, entrances = [machine] }: ReplicaEntry): string[] =>
+    entrances.flatMap(({ addresses }) => addresses.slice(0, 1));
   return [
     address(name, task.floatingAddress ? [task.floatingAddress] : healthy.flatMap(addressOf)),
     address(`tasks.${name}`, healthy.flatMap(addressOf)),

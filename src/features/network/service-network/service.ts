@@ -177,3 +177,6 @@ export const removeAbandonedNetwork = async (clusterId: string): Promise<void> =
 
 export const networkLeftovers = async (clusterId: string, dataDir: string): Promise<Leftover[]> =>
   (await import('./service/abandoned.ts')).networkLeftovers(clusterId, dataDir);
+
+export const readFirewallRules = async (): Promise<Record<'ipv4' | 'ipv6', readonly string[]>> =>
+  (await import('./service/iptables.ts')).readFirewallRules();

@@ -13,6 +13,7 @@ import { BUILT_IN_NETWORKS } from './core/commands.ts';
 import type { Service } from './core/directory.ts';
 import { addressProblemPrefix } from './core/floating.ts';
 import { configOf, domainOf, machines, networks, subnetOf } from './core/records.ts';
+import { machineSites } from './core/sites.ts';
 import { tunnelsFrom } from './core/tunnels.ts';
 import { withheld } from './core/withheld.ts';
 import { Transport } from './model.ts';
@@ -57,6 +58,7 @@ export const NetworkStatus = Type.Object({
       name: Type.String(),
       subnet: OptionalText,
       address: OptionalText,
+      site: Type.Optional(Type.String({ description: 'the first machine, by name, that shares a LAN with it' })),
       problems: Type.Array(Type.String()),
       tunnels: Type.Optional(
         Type.Array(
@@ -150,6 +152,17 @@ export function internalWarnings(state: ClusterState, spec: TaskSpec, others: re
     );
 }
 
+function siteNames(state: ClusterState): Map<NodeId, { site: string }> {
+  const firstOnLink = new Map<number, string>();
+  const sites = new Map<NodeId, { site: string }>();
+  for (const { nodeId, name } of [...state.peers.values()].sort(byName)) {
+    const links = machineSites.get(state, nodeId)?.links ?? [];
+    const [site] = links.map(({ id }) => firstOnLink.getOrInsert(id, name)).sort();
+    if (site !== undefined) sites.set(nodeId, { site });
+  }
+  return sites;
+}
+
 export function viewStatus(
   state: ClusterState,
   facts: ReadonlyMap<NodeId, NodeFacts>,
@@ -168,8 +181,10 @@ export function viewStatus(
         mtu,
       }))
       .sort((a, b) => a.to.localeCompare(b.to));
+  const sites = siteNames(state);
   const members = Array.from(state.peers.values(), ({ nodeId, name }) => ({
     name,
+    ...sites.get(nodeId),
     subnet: subnetOf(state, nodeId)?.subnet ?? null,
     address: machines.get(state, nodeId)?.address ?? null,
     problems: networkProblems(facts.get(nodeId)),

@@ -16,8 +16,10 @@ import {
   dockerContainers,
   dockerNetworkId,
   domainOf,
+  exclusionOf,
   fixedAddressIndex,
   machines,
+  publishers,
   type Service,
   serviceDirectory,
   subnetOf,
@@ -33,6 +35,8 @@ import {
 
 /** `master` keeps its address for this long without a leader, so that no lookup fails during an election. */
 const ELECTION_GRACE_MS = 10_000;
+/** Keeps an answer within 512 bytes. */
+const MAX_ENTRANCES = 8;
 
 export interface ClusterSnapshot {
   readonly directory: Directory;
@@ -119,7 +123,8 @@ export class ClusterWatch {
     }
     const tasks = services
       .filter(({ spec }) => networkMode(spec) !== 'none')
-      .map((service) => taskEntry(state, service, nodes));
+      .map((service) => taskEntry(state, service, nodes, (node) => peer.members().get(node)?.status !== 'dead'));
+    const unpublished = new Set(services.flatMap(({ spec, unpublished }) => (unpublished ? spec.name : [])));
     const clients = this.#clients(services);
     const strategies = this.#strategies(services, nodes);
     const machine = nodes.get(peer.self) ?? { name: '', addresses: [] };
@@ -135,7 +140,7 @@ export class ClusterWatch {
       },
       clientUpstreams: clientUpstreams(clients, services),
       bridge: this.#bridge(),
-      proxied: tasks.filter(({ vip }) => vip === undefined),
+      proxied: tasks.filter(({ vip, name }) => vip === undefined && !unpublished.has(name)),
       strategies: [...strategies.named, ...strategies.relays],
     };
   }
@@ -215,8 +220,21 @@ export function clientUpstreams(
   return Object.fromEntries(entries);
 }
 
-function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): TaskEntry {
-  const { spec, vip, networks, replicas } = service;
+function taskEntry(
+  state: ClusterState,
+  service: Service,
+  nodes: ReadonlyMap<NodeId, MachineEntry>,
+  isAlive: (node: NodeId) => boolean,
+): TaskEntry {
+  const { spec, vip, networks, replicas, unpublished = [] } = service;
+  const ingress = [...spec.ports, ...unpublished].filter(isIngress);
+  const entrancesFor = (node: NodeId): MachineEntry[] | undefined =>
+    ingress.length > 0 && exclusionOf(state, spec, node) !== undefined
+      ? publishers(state, spec)
+          ?.filter(isAlive)
+          .slice(0, MAX_ENTRANCES)
+          .flatMap((one) => nodes.get(one) ?? [])
+      : undefined;
   const ready = new Set(service.ready);
   const targets = new Set(service.targets);
   return {
@@ -229,7 +247,7 @@ function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<Nod
       networkMode(spec) === 'host'
         ? []
         : networks.flatMap((one) => (one.dockerOn ? [one, { name: dockerNetworkId(one), aliases: [] }] : one)),
-    ingress: spec.ports.filter(isIngress),
+    ingress,
     ...(spec.domains && {
       upstream: {
         name: upstreamName(service.id),
@@ -240,7 +258,16 @@ function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<Nod
       const machine = nodes.get(replica.node);
       const hostname = slotHostname(state, spec, replica.slot);
       return machine
-        ? [{ ...replica, machine, hostname, healthy: ready.has(replica), isTarget: targets.has(replica) }]
+        ? [
+            {
+              ...replica,
+              machine,
+              entrances: entrancesFor(replica.node),
+              hostname,
+              healthy: ready.has(replica),
+              isTarget: targets.has(replica),
+            },
+          ]
         : [];
     }),
   };

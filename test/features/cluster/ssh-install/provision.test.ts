@@ -33,6 +33,8 @@ function fakes(hosts: Record<string, { cluster?: string; unreachable?: true; bro
         };
         return { installed: !!id, initialized: !!id, empty: false, cluster: id ? view : null } as ServiceStatus;
       },
+      query: async () => '',
+      savedFirewall: async () => '',
       missingPackages: async () => parseMissing(host.lacks ?? 'Linux|0|debian|'),
       installPackages: async () => {
         if (host.broken) throw new Error('no such package');

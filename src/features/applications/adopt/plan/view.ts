@@ -214,7 +214,7 @@ async function differencesOf(plan: Plan, program: string): Promise<string[]> {
     ),
     ...about(
       specs.filter(({ ports }) => ports.some(isIngress)).map(({ service }) => service),
-      'published ports answer on every machine, and must be free there',
+      'published ports answer on every machine of this LAN, and must be free there',
     ),
     ...about(
       [...project.services].flatMap(([name, { pull_policy: policy = 'missing' }]) =>

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { onlyOn } from '#model/task-sites.ts';
 import { summarizeReplication } from '#features/data/replication/text.ts';
 import type { SlotView } from '#services/api/schemas.ts';
 import { clientAction, collect, listOptions } from '#terminal/command.ts';
@@ -94,7 +95,7 @@ export function psCommand(compose: Command): void {
     .option('--orphans', 'accepted for compatibility: orphans are always listed');
   clientAction(command, async (client, names: string[], flags: PsFlags) => {
     const tasks = await (flags.all ? listWithOneOffs : listServices)(client, compose, names);
-    const rows = tasks.flatMap(({ id, name, service, image, ingress, loopbackPorts, domains, slots }) =>
+    const rows = tasks.flatMap(({ id, name, service, image, ingress, loopbackPorts, publishedOn, domains, slots }) =>
       slots.map((slot) => ({
         id,
         name,
@@ -102,6 +103,7 @@ export function psCommand(compose: Command): void {
         image,
         ingress,
         ...(loopbackPorts && { loopbackPorts }),
+        ...(publishedOn && { publishedOn }),
         ...(domains && { domains }),
         ...slot,
       })),
@@ -111,9 +113,15 @@ export function psCommand(compose: Command): void {
       for (const name of new Set(items.map(({ service }) => service))) print(name);
       return;
     }
-    const portsOf = ({ domains = [], ingress, loopbackPorts = [], ports }: (typeof items)[number]): string[] => [
+    const portsOf = ({
+      domains = [],
+      ingress,
+      loopbackPorts = [],
+      publishedOn,
+      ports,
+    }: (typeof items)[number]): string[] => [
       ...domains.map((domain) => `https://${domain}`),
-      ...ingress.map((port) => `*:${port}`),
+      ...ingress.map((port) => `*:${port}${onlyOn(publishedOn)}`),
       ...[...loopbackPorts, ...ports]
         .map(({ host, container, protocol }) => `${host}->${container}/${protocol}`)
         .filter((port) => !ingress.includes(port)),

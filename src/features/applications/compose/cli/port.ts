@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
+import { onlyOn } from '#model/task-sites.ts';
 import { clientAction, whole } from '#terminal/command.ts';
 import { note, print } from '#terminal/output.ts';
 import { listServices, type Replica, runningReplicas } from './replicas.ts';
@@ -17,6 +18,8 @@ export function portCommand(compose: Command): void {
     const { address, isEverywhere } = publishedAddress(replica, `${Number(port)}/${flags.protocol}`);
     print(address);
     if (!isEverywhere) note(`this port answers only on ${replica.node}`);
+    else if (replica.task.publishedOn && address.startsWith('0.0.0.0:'))
+      note(`this port answers${onlyOn(replica.task.publishedOn)}`);
   });
 }
 

@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import type { ControllerContext, LeaderController } from '#core/peer/controllers.ts';
 import { addEvent, putTask } from '#core/state/change.ts';
-import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
+import { defineCommand, defineRecord, whyBarred } from '#core/state/descriptors.ts';
 import type { ApplyHook } from '#core/state/types.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { matchesConstraint, parseConstraint } from '#model/constraint.ts';
@@ -71,7 +71,7 @@ function wantsReplica(ctx: ControllerContext, { spec }: TaskRecord, id: NodeId, 
   if (facts === undefined || !ctx.isAlive(id)) return hasReplica;
   const machine = { id, name: peer.name, os: facts.os, arch: facts.arch, labels: { ...facts.labels, ...peer.labels } };
   return (
-    (hasReplica || facts.runtimes.includes(spec.runtime)) &&
+    (hasReplica || (facts.runtimes.includes(spec.runtime) && whyBarred(ctx.state, spec, id) === undefined)) &&
     spec.constraints.map(parseConstraint).every((one) => one.ok && matchesConstraint(one.constraint, machine))
   );
 }

@@ -53,7 +53,7 @@ export function planDeployment(
       changed.length > 0 &&
       changed.every(
         (field) =>
-          ['expose', 'domains', 'noReplication', 'noBackup'].includes(field) ||
+          ['expose', 'domains', 'publishOn', 'noReplication', 'noBackup'].includes(field) ||
           (field === 'binds' && task && sameReplicas(task.spec, spec)),
       )
     );

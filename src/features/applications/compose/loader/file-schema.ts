@@ -194,6 +194,7 @@ const nestedSettings = struct({
   onNodeLoss: anything,
   onPartition: anything,
   priority: anything,
+  publishOn: anything,
   replication: anything,
   socketView: anything,
   update: anything,

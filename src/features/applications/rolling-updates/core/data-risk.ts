@@ -25,7 +25,7 @@ const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   ...(['ports', 'expose', 'networks', 'labels', 'healthCheck', 'imageHealthCheck', 'dependsOn', 'job'] as const),
   ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs', 'oomScoreAdj'] as const),
   ...(['replicas', 'mode', 'maxReplicasPerNode', 'constraints', 'priority', 'onPartition', 'onNodeLoss'] as const),
-  ...(['backup', 'noBackup', 'replication', 'noReplication', 'imagePins', 'domains', 'runsWith'] as const),
+  ...(['backup', 'noBackup', 'replication', 'noReplication', 'imagePins', 'domains', 'publishOn', 'runsWith'] as const),
 ]);
 /** One for the newest backup, and one for what the failed replica wrote after it. */
 const BRANCHES_NEEDED = 2;

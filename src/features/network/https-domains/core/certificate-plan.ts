@@ -27,7 +27,7 @@ const PAUSE_MINUTES = [1, 5, 15, 30, 60, 120, 240, 480, 960];
 /** A week is the longest of Let's Encrypt's limits. A faulty header must not stop renewals for good. */
 const MAX_RETRY_AFTER_MS = 7 * 24 * HOUR_MS;
 const MAX_UNUSED = 2 * MAX_DOMAINS;
-const PRIVATE_NAME = /^[^.]+$|\.(internal|local|localhost|home\.arpa|lan|home|corp)$/;
+export const PRIVATE_NAME = /^[^.]+$|\.(internal|local|localhost|home\.arpa|lan|home|corp)$/;
 /** In place of a domain name: the update of the account's contact. */
 export const ACCOUNT = '@account';
 

@@ -16,8 +16,9 @@ import { privateKeyOf } from '../certificates/keys.ts';
 import { ADMIN_ADDRESS, caddyfile, firstRoutes, type Site } from '../core/caddyfile.ts';
 import { accountThumbprint, certificateFor } from '../core/certificates.ts';
 import { ReloadGate } from '../core/reload-gate.ts';
+import { routesOn } from '../core/served-routes.ts';
 import { upstreamName } from '../core/upstreams.ts';
-import { CONTROL_DIRECTORY, CONTROL_SOURCE, isActive, PROXY_TASK, type Route, routesOf, settingsOf } from '../model.ts';
+import { CONTROL_DIRECTORY, CONTROL_SOURCE, isActive, PROXY_TASK, type Route, settingsOf } from '../model.ts';
 import { loadConfiguration } from './caddy-admin.ts';
 import type { CheckDirectives } from './directive-check.ts';
 import { FALLBACK_FILE, fallbackPair } from './fallback-certificate.ts';
@@ -164,7 +165,7 @@ export class LocalProxy {
     const { clock, clusterId, dataKeys, driver } = this.#ctx;
     const { domain, server: resolver } = await this.#dns();
     const state = driver.peer.state();
-    const routes = routesOf(state);
+    const { routes, foreign } = routesOn({ state, facts: driver.peer.facts() }, driver.peer.self);
     const objection = (route: Route) => this.#objections.get(definitionOf(route));
     // The directives may be all that protects a domain, so it is closed instead of being served without them.
     const isClosed = (route: Route): boolean =>
@@ -173,7 +174,8 @@ export class LocalProxy {
     const sites = routes.map((route): Site => {
       const { name, port, path } = route;
       if (closed.has(route)) return { name, port, ...(path && { path }) };
-      return { ...route, ...(isActive(route) && { upstream: `${upstreamName(route.task.id)}.${domain}` }) };
+      const hasUpstream = isActive(route) && !foreign.has(route);
+      return { ...route, ...(hasUpstream && { upstream: `${upstreamName(route.task.id)}.${domain}` }) };
     });
     const thumbprint = accountThumbprint(state);
     const input = { clusterId, sites, resolver, thumbprint, trustedProxies: settingsOf(state).trustedProxies };
@@ -198,7 +200,9 @@ export class LocalProxy {
     }
     this.#gate.reset();
     const report = {
-      served: routes.filter((route) => certificates.get(route) && !closed.has(route)).map(({ key }) => key),
+      served: routes
+        .filter((route) => certificates.get(route) && !closed.has(route) && !foreign.has(route))
+        .map(({ key }) => key),
       refused: Object.fromEntries([...closed].map((route) => [route.key, objection(route) ?? `see ${route.name}`])),
       ...(thumbprint && { thumbprint }),
     };

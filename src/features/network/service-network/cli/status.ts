@@ -20,6 +20,7 @@ export function statusCommand(network: Command): void {
         { title: 'MACHINE', value: (one) => one.name },
         { title: 'SUBNET', value: (one) => one.subnet ?? 'none' },
         { title: 'ADDRESS', value: (one) => one.address ?? '' },
+        { title: 'SITE', value: (one) => one.site ?? '' },
         { title: 'MTU', value: (one) => [...new Set(one.tunnels?.map(({ mtu }) => mtu))].join(', ') },
       ],
       status.machines,

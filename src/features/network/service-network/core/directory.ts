@@ -10,6 +10,7 @@ import { networksOf } from '#model/task-network.ts';
 import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
 import { viaMachinePorts, viaServiceNetwork } from './faults.ts';
 import { vipOf } from './records.ts';
+import { exclusionOf, isOutwardPort } from './sites.ts';
 import { withoutWithheldAddress } from './withheld.ts';
 import { isDraining } from '#model/task-update.ts';
 
@@ -44,6 +45,8 @@ export interface Service {
   readonly isClosed?: true;
   /** It has no way out for as long as it is closed. */
   readonly isOffline?: true;
+  /** The ports that this machine does not publish, and that `spec` therefore lacks. */
+  readonly unpublished?: TaskSpec['ports'];
   readonly vip: string | undefined;
   readonly networks: readonly NetworkAttachment[];
   /** Those that may have open connections: starting, unhealthy and stopping ones too. */
@@ -107,7 +110,10 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
-      spec: withoutUnadoptedPorts(state, withoutWithheldAddress(state, isClosed ? { ...spec, ports: [] } : spec)),
+      ...asPublishedOn(
+        input,
+        withoutUnadoptedPorts(state, withoutWithheldAddress(state, isClosed ? { ...spec, ports: [] } : spec)),
+      ),
       ...(isClosed && { isClosed }),
       ...(isClosed && isOffline(state, spec) && { isOffline: true }),
       vip: vipOf(state, id),
@@ -117,6 +123,15 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       targets,
     };
   });
+}
+
+function asPublishedOn({ state, self }: DirectoryInput, spec: TaskSpec): Pick<Service, 'spec' | 'unpublished'> {
+  if ((spec.ports.length === 0 && spec.address === undefined) || !exclusionOf(state, spec, self)) return { spec };
+  const { address: _address, ports, ...rest } = spec;
+  return {
+    spec: { ...rest, ports: ports.filter((port) => !isOutwardPort(port)) },
+    unpublished: ports.filter(isOutwardPort),
+  };
 }
 
 /** The first replica of each slot, without draining ones unless all are. */

@@ -12,6 +12,7 @@ const PACKAGES = {
   nft: 'nftables',
   iptables: 'iptables',
   'iptables-save': 'iptables',
+  'ip6tables-save': 'iptables',
   conntrack: 'conntrack',
   nsenter: 'util-linux',
   modprobe: 'kmod',

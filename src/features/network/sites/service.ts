@@ -1,0 +1,24 @@
+import type { FeatureService } from '#services/feature-service.ts';
+import type { FeatureContext } from '#features/context.ts';
+import { misplacement, publishedOn, siteWarnings } from './core/views.ts';
+import { SiteReporter } from './service/reporter.ts';
+
+export function createSiteService(ctx: FeatureContext): FeatureService {
+  const { peer } = ctx.driver;
+  const reporter = new SiteReporter(ctx);
+  return {
+    views: {
+      taskFields: () => (task) => {
+        const machines = publishedOn(peer.state(), task.spec);
+        return machines === undefined ? {} : { publishedOn: machines };
+      },
+      slotFields: (task, slot) => {
+        const fault = misplacement(peer.state(), task, slot);
+        return fault === undefined ? {} : { fault };
+      },
+      warnings: (spec) => siteWarnings(peer.state(), spec, peer.self),
+    },
+    start: () => reporter.start(),
+    stop: () => reporter.stop(),
+  };
+}

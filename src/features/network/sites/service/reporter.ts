@@ -1,0 +1,124 @@
+import { probePeer } from '#adapters/libp2p/probe.ts';
+import { sameValue } from '#core/state/stable.ts';
+import { coalesce } from '#driver/coalesce.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { isLoopback } from '#model/endpoint.ts';
+import { toTaskOrgError } from '#model/errors.ts';
+import type { NodeId } from '#model/ids.ts';
+import { SITES_VERSION } from '#model/task-sites.ts';
+import type { FeatureContext } from '#features/context.ts';
+import { type Firewall, machineSites } from '#features/network/service-network/core.ts';
+import { readFirewallRules } from '#features/network/service-network/service.ts';
+import { hostOf } from '../core/addresses.ts';
+import { firewallOf } from '../core/firewall.ts';
+import { reportSite } from '../core/links.ts';
+import { dueReport, isOnLink, isUnproven, type Observation, type OwnLink } from '../core/report.ts';
+import { readOwnLinks } from './own-links.ts';
+
+const CHECK_MS = 5000;
+/** Notices within this time share one check. */
+const DEBOUNCE_MS = 50;
+const PROBES = { atOnce: 4, addresses: 4, againMs: 300_000 } as const;
+
+type Contacts = Observation['contacts'];
+
+/** Keeps this machine's record in step with its LANs and its firewall. */
+export class SiteReporter {
+  readonly #ctx: FeatureContext;
+  /** The members that were dialled on a link, and what they listed then. */
+  readonly #probed = new Map<NodeId, { readonly at: number; readonly basis: unknown }>();
+  #timer: NodeJS.Timeout | undefined;
+  #soon: NodeJS.Timeout | undefined;
+  #unsubscribe = (): void => {};
+
+  constructor(ctx: FeatureContext) {
+    this.#ctx = ctx;
+  }
+
+  start(): void {
+    this.#timer = setInterval(this.#check, CHECK_MS).unref();
+    this.#unsubscribe = this.#ctx.notices.subscribe((notice) => {
+      const isRelevant =
+        notice.type === 'records-changed'
+          ? notice.keys === 'all' || notice.keys.some((key) => /^(cluster|peer|site-machine)\b/.test(key))
+          : notice.type === 'member' || notice.type === 'role';
+      if (!isRelevant) return;
+      this.#soon ??= setTimeout(() => {
+        this.#soon = undefined;
+        void this.#check();
+      }, DEBOUNCE_MS).unref();
+    });
+    void this.#check();
+  }
+
+  stop(): void {
+    this.#unsubscribe();
+    clearInterval(this.#timer);
+    clearTimeout(this.#soon);
+    this.#timer = undefined;
+  }
+
+  readonly #check = coalesce(() =>
+    this.#report().catch((error: unknown) =>
+      this.#ctx.log.debug({ error: toTaskOrgError(error).message }, 'site not reported'),
+    ),
+  );
+
+  async #report(): Promise<void> {
+    const { driver, transport, settings, clock } = this.#ctx;
+    const { self } = transport;
+    const state = driver.peer.state();
+    if (this.#timer === undefined || !clusterSupports(state, SITES_VERSION) || !state.peers.has(self)) return;
+    if (machineSites.all(state).size === 0 && settings.listen.every((one) => isLoopback(hostOf(one) ?? ''))) return;
+    const [links, firewall] = await Promise.all([readOwnLinks(), this.#firewall()]);
+    const connections = transport.connected().flatMap((node) => {
+      const path = transport.pathOf(node);
+      return path?.kind === 'direct' ? { node, remoteHost: path.remoteHost, localHost: path.localHost } : [];
+    });
+    const probed = await this.#probe(links, connections);
+    const contacts = [...connections, ...probed];
+    const report = dueReport({ state: driver.peer.state(), self, links, firewall, contacts });
+    if (report === undefined || this.#timer === undefined) return;
+    const answer = await driver.propose(reportSite.create({ by: self, at: clock.wall() }, report));
+    if (!answer.ok) for (const { node } of probed) this.#probed.delete(node);
+  }
+
+  async #firewall(): Promise<Firewall | undefined> {
+    const { driver, transport } = this.#ctx;
+    const before = machineSites.get(driver.peer.state(), transport.self)?.firewall;
+    if (process.getuid?.() !== 0) return undefined;
+    return await readFirewallRules().then(
+      ({ ipv4, ipv6 }) => firewallOf(ipv4, ipv6, before),
+      () => before,
+    );
+  }
+
+  /** Two machines of one LAN may be connected through a VPN, or not at all. In another home, the same address is another host's. */
+  async #probe(links: readonly OwnLink[], connections: Contacts): Promise<Contacts> {
+    const { driver, transport, clock } = this.#ctx;
+    const [state, facts, now] = [driver.peer.state(), driver.peer.facts(), clock.mono()];
+    const own = facts.get(transport.self)?.addresses.map(hostOf) ?? [];
+    for (const [node, { at }] of this.#probed) if (now - at >= PROBES.againMs) this.#probed.delete(node);
+    const targets = [...facts].flatMap(([node, { addresses: listed, incarnation }]) => {
+      if (node === transport.self || driver.peer.members().get(node)?.status !== 'alive') return [];
+      const remote = connections.find((one) => one.node === node)?.remoteHost ?? '';
+      const open = links.filter(
+        (link) => isUnproven({ state, self: transport.self }, link, node) && !isOnLink(link, remote),
+      );
+      const addresses = listed.filter(
+        (one) => open.some((link) => isOnLink(link, hostOf(one) ?? '')) && !own.includes(hostOf(one)),
+      );
+      const basis = [addresses, incarnation, open];
+      if (addresses.length === 0 || sameValue(this.#probed.get(node)?.basis, basis)) return [];
+      return { node, basis, addresses: addresses.slice(0, PROBES.addresses) };
+    });
+    const reached = await Promise.all(
+      targets.slice(0, PROBES.atOnce).map(async ({ node, basis, addresses }) => {
+        this.#probed.set(node, { at: now, basis });
+        const results = await probePeer(node, addresses);
+        return addresses.flatMap((one, i) => (results[i] === 'reached' ? { node, remoteHost: hostOf(one) ?? '' } : []));
+      }),
+    );
+    return reached.flat();
+  }
+}
