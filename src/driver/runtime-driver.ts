@@ -199,7 +199,8 @@ export function createRuntimeDriver(deps: {
         log.warn({ copyId: replicaId, error: String(failure) }, 'the data of a replica could not be prepared');
       });
       const error = toTaskOrgError(cause);
-      log.warn({ copyId: replicaId, code: error.code, error: error.message }, 'replica did not start');
+      // The engine's message can quote the task's definition. It is in `why`.
+      log.warn({ copyId: replicaId, code: error.code, kind: error.kind }, 'replica did not start');
       const retryable =
         error.retryable ||
         (error.code !== 'image_missing' && error.code !== 'no_runtime' && error.code !== 'invalid_input');
@@ -229,7 +230,7 @@ export function createRuntimeDriver(deps: {
   /** `inOrder`: a graceful stop that this one interrupts because the lease expired. Its last backup is awaited. */
   async function end(effect: StopEffect, inOrder: Promise<boolean> | undefined): Promise<boolean> {
     const { replicaId } = effect;
-    log.debug({ copyId: replicaId, inOrder: effect.graceful, reason: effect.reason }, 'stopping replica');
+    log.debug({ copyId: replicaId, inOrder: effect.graceful }, 'stopping replica');
     starting.get(replicaId)?.abort();
     ending.get(replicaId)?.abort();
     const runtime = byKind.get(effect.runtime);

@@ -5,7 +5,14 @@ import { type CommandOptions, type CommandResult, runCommand } from '#client/exe
 import { type OutputOptions, readOutput } from '#client/output.ts';
 import { queryString } from '#client/query-string.ts';
 import { type TaskWaitOptions, untilTask, type WaitOptions } from '#client/wait.ts';
-import type { ApiTokenView, AuditEntry, Identity, IssuedToken, Role } from '#features/cluster/api-access/model.ts';
+import type {
+  ApiTokenView,
+  AuditEntry,
+  Identity,
+  IssuedToken,
+  Role,
+  TokenRole,
+} from '#features/cluster/api-access/model.ts';
 import { chainClient } from '#features/compute/chains/client.ts';
 import { architectureClient, strategyClient } from '#features/compute/strategies/client.ts';
 import type { FileName } from '#features/compute/code-runs/model.ts';
@@ -68,7 +75,7 @@ export type * from '#features/compute/strategies/client.ts';
 export type * from '#model/offsite-views.ts';
 export type * from '#services/api/schemas.ts';
 export type * from '#services/api/schemas-data.ts';
-export type { ApiTokenView, AuditEntry, ProcInfo, Role, RunRequest, RunView, SysInfo, TaskDocument };
+export type { ApiTokenView, AuditEntry, ProcInfo, Role, RunRequest, RunView, SysInfo, TaskDocument, TokenRole };
 export type { DeployView, JobDetail, JobDocument, JobView, RevisionView, SecretView, StackDetail, StackView };
 export type { DomainView, DownloadOptions, JobFileList, JobRerun, JobWhy };
 export type { CommandOptions, CommandResult, LogChunk, TaskWaitOptions, WaitOptions };
@@ -267,7 +274,7 @@ export class TaskOrgClient extends ApiClient {
 
   readonly tokens = {
     list: (): Promise<ApiTokenView[]> => this.#list('/v1/api-tokens'),
-    create: (token: { name: string; role: Role; expiresMs?: number; stacks?: string[] }): Promise<IssuedToken> =>
+    create: (token: { name: string; role: TokenRole; expiresMs?: number; stacks?: string[] }): Promise<IssuedToken> =>
       this.json('POST', '/v1/api-tokens', token),
     revoke: (name: string): Promise<{ changed: boolean }> => this.json('DELETE', path`/api-tokens/${name}`),
   };

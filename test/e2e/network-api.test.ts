@@ -15,6 +15,7 @@ import { cli, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { allowTests } from './allow-checks.ts';
 import { limitedTokenTests } from './limited-token-checks.ts';
+import { viewerTests } from './viewer-checks.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
 // One cluster for all tests, in order: the last ones kill its peers.
@@ -23,11 +24,13 @@ const cluster = new TestCluster(PATIENT_LEASES);
 const caFile = join(cluster.dir, 'ca.pem');
 const tokens: Record<string, string> = {};
 const alerts: string[] = [];
+const alertBodies: string[] = [];
 let ca = '';
 let endpoints: EndpointView[] = [];
 let requests = 0;
 const receiver = createServer(async (request, response) => {
   const body = await text(request);
+  alertBodies.push(body);
   const { status, key } = JSON.parse(body) as Record<string, string>;
   const isSigned =
     request.headers['x-task-org-signature'] === `sha256=${createHmac('sha256', 'key').update(body).digest('hex')}`;
@@ -213,7 +216,7 @@ it('runs the publishing example over TLS, and records who did it', async () => {
     (await local(3).audit()).find(({ subject }) => subject === 'hello'),
   );
   expect(entry).toMatchObject({ user: 'operator', path: '/v1/publish', node: 'node2' });
-  for await (const { data } of remote(tokens.viewer).logs('hello', { follow: true })) {
+  for await (const { data } of remote(tokens.operator).logs('hello', { follow: true })) {
     expect(Buffer.from(data).toString()).toBe('hello\n');
     break;
   }
@@ -328,6 +331,8 @@ it.skipIf(lacks('program:promtool'))('serves metrics that promtool accepts', asy
     stderr: '',
   });
 });
+
+describe('a role below operator', () => viewerTests({ cluster, tokens, alertBodies, local, remote, status }));
 
 describe('the allow-list', () => allowTests({ cluster, tokens, remote }));
 

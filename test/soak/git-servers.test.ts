@@ -8,7 +8,7 @@ import * as fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { TaskOrgClient } from '#entry/index.ts';
 import type { GitView } from '#features/applications/git/schemas.ts';
-import { ACCESS_LIMITS, type EndpointView, type Role } from '#features/cluster/api-access/model.ts';
+import { ACCESS_LIMITS, type EndpointView, type TokenRole } from '#features/cluster/api-access/model.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { freePort } from '#test/fixtures/free-port.ts';
 import { GIT_NEEDS, GitServer, serve } from '#test/fixtures/git-server.ts';
@@ -39,7 +39,8 @@ describe.skipIf(lacks(...GIT_NEEDS, 'program:setsid'))('a git server', () => {
   const repository = async (name = 'home') =>
     (await local().get<GitView>('/v1/git')).repositories.find((one) => one.name === name);
   let tokens = 0;
-  const newToken = (role: Role = 'viewer', more = {}) => local().tokens.create({ name: `t${++tokens}`, role, ...more });
+  const newToken = (role: TokenRole = 'webhook', more = {}) =>
+    local().tokens.create({ name: `t${++tokens}`, role, ...more });
   async function post([headers, body]: Request, path = '/v1/git/repositories/home/poll') {
     const response = await fetch(api + path, { method: 'POST', headers, body, duplex: 'half' } as RequestInit);
     return `${response.status} ${await response.text()}`;
@@ -113,11 +114,15 @@ describe.skipIf(lacks(...GIT_NEEDS, 'program:setsid'))('a git server', () => {
     expect(await post(request(token))).toMatch(/^401 /);
   });
 
+  it("triggers a poll with a viewer's token", async () => {
+    expect(await post([gitHub((await newToken('viewer')).token, PUSH), PUSH])).toBe('200 {}');
+  });
+
   it('is refused with a changed body, another secret or too large a body, and at every other route', async () => {
     const [{ token }, admin] = [await newToken(), await newToken('admin')];
     const limited = await newToken('viewer', { stacks: ['site'] });
     expect(await post([{ ...JSON_TYPE, ...gitHub(token, PUSH) }, `${PUSH} `])).toMatch(/^401 .*signature is wrong/);
-    expect(await post([gitHub(admin.token, PUSH), PUSH])).toMatch(/^401 .*role viewer/);
+    expect(await post([gitHub(admin.token, PUSH), PUSH])).toMatch(/^401 .*role webhook/);
     expect(await post([gitHub(limited.token, PUSH), PUSH])).toMatch(/^403 /);
     expect(await post([{ 'x-hub-signature-256': 'sha256=' }, PUSH])).toMatch(/^401 .*is required/);
     const tooLarge = Buffer.concat([large, Buffer.from('x')]);

@@ -14,6 +14,8 @@ declare module 'fastify' {
   interface FastifyRequest {
     /** Set by features/cluster/api-access for a token that is limited to stacks. */
     permit?: Permit;
+    /** Set by the same for a role below operator, and applied to its answer. A route that streams must apply it to each item. */
+    redact?: <T>(answer: T) => T;
   }
 }
 

@@ -192,7 +192,8 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
         .events.filter((e) => e.at >= since)
         .map((e) => viewEvent(peer, e));
       if (request.query.follow !== true) return listing(ctx, kept);
-      const write = openLines<EventView>(reply);
+      const writeLine = openLines<EventView>(reply);
+      const write = (event: EventView) => writeLine(request.redact?.(event) ?? event);
       const { raw } = reply;
       raw.flushHeaders(); // the reader knows that it listens, though nothing may happen for hours
       for (const e of kept) write(e);

@@ -83,7 +83,7 @@ export function logRoutes(app: Routes, ctx: ApiContext): void {
   app.get(
     '/tasks/:task/logs',
     route(
-      'viewer',
+      'operator',
       'Output of a replica, wherever it runs or ran',
       bytesOf(
         FRAMES_TYPE,

@@ -109,7 +109,8 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
     },
     { prefix: '/v1' },
   );
-  app.get('/metrics', hiddenRoute('viewer'), async (request, reply) => {
+  const forMetrics = { ...hiddenRoute('viewer'), config: { role: 'viewer', purpose: 'metrics' } } as const;
+  app.get('/metrics', forMetrics, async (request, reply) => {
     void reply.type('text/plain; version=0.0.4');
     const text = await ctx.metrics();
     // promtool rejects gauges with a counter's suffix. The Unix socket keeps them for programs that read them there.

@@ -3,8 +3,9 @@ import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { dateTime, matches } from '../format.ts';
 import { type LogLine, plainText, withColorsOnly } from '../log-buffer.ts';
 import { downloadLog, type Log, useLog } from '../state/log.ts';
+import { can } from '../state/session.ts';
 import { Action, Search } from './forms.tsx';
-import { Card, type Children, ErrorNotice } from './layout.tsx';
+import { Card, type Children, Empty, ErrorNotice } from './layout.tsx';
 
 /** In degrees. Steps of the golden angle keep any number of hues apart. */
 const HUE_STEP = 137.5;
@@ -47,8 +48,17 @@ interface Props extends Children {
   run?: string;
 }
 
+export const Logs = (props: Props) =>
+  can('operator') ? (
+    <FollowedLog {...props} />
+  ) : (
+    <Card title="Logs">
+      <Empty>Logs can hold passwords, so only operators can read them.</Empty>
+    </Card>
+  );
+
 /** Follows a log route. Scrolling up pauses it, so that the lines stay where they are. */
-export function Logs({ name, path, run, children }: Props) {
+function FollowedLog({ name, path, run, children }: Props) {
   const live = useLog(path, run);
   const [paused, setPaused] = useState<Log & { path: string }>();
   const [search, setSearch] = useState('');
@@ -88,7 +98,7 @@ export function Logs({ name, path, run, children }: Props) {
           >
             {isPaused ? 'Follow' : 'Pause'}
           </button>
-          <Action label="Download log" done="Log saved" needs="viewer" run={() => downloadLog(path, name)} />
+          <Action label="Download log" done="Log saved" run={() => downloadLog(path, name)} />
         </>
       }
     >

@@ -214,8 +214,8 @@ describe.skipIf(lacks('program:chromium', 'root'))('the page in daily use', { ti
 
   it("gives a limited token only its own stack's log, and no usage", async () => {
     const [own, other] = [
-      await createToken('own', { stacks: ['shop'] }),
-      await createToken('other', { stacks: ['blog'] }),
+      await createToken('own', { role: 'operator', stacks: ['shop'] }),
+      await createToken('other', { role: 'operator', stacks: ['blog'] }),
     ];
     expect(await read('/v1/stacks/shop/logs', own)).toEqual({ status: 200, text: expect.stringContaining('said one') });
     expect((await read('/v1/stacks/shop/logs', other)).status).toBe(403);

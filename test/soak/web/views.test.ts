@@ -455,7 +455,7 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
       expect(
         await page.locator('main :is(button, .button, [href$=edit]):not(.toast *)').allTextContents(),
         view,
-      ).toEqual(view === 'stacks/shop' || view === 'jobs/render' ? ['Pause', 'Download log'] : []);
+      ).toEqual([]);
     }
     expect(await page.getByRole('link', { name: 'API tokens' }).count()).toBe(0);
   });

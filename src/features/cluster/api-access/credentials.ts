@@ -13,8 +13,8 @@ import {
   type Device,
   Identity,
   type IssuedToken,
-  type Role,
   TokenRecord,
+  type TokenRole,
   USER_LIMITS,
   type UserRecord,
   USERS_SINCE,
@@ -132,7 +132,11 @@ export class Credentials {
     await this.catchUp();
   }
 
-  createLink(issuer: Principal, role: Role, lifetimeMs = ACCESS_LIMITS.linkMs): { code: string; expiresAt: number } {
+  createLink(
+    issuer: Principal,
+    role: TokenRole,
+    lifetimeMs = ACCESS_LIMITS.linkMs,
+  ): { code: string; expiresAt: number } {
     const code = randomBytes(32).toString('base64url');
     const expiresAt = this.#ctx.clock.wall() + lifetimeMs;
     setNewest(this.#links, hash('sha256', code), { principal: { ...issuer, role }, expiresAt }, ACCESS_LIMITS.links);

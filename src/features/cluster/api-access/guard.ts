@@ -7,9 +7,9 @@ import type { AuditLog } from './audit.ts';
 import { clientAddress, proxyConnections } from './client-address.ts';
 import { type Credentials, type Principal, unauthorized } from './credentials.ts';
 import { type DownloadLinks, splitLink } from './download-links.ts';
-import { includesRole, LOCAL_USER, type Role, PAGE_PORT, type TokenRecord } from './model.ts';
+import { includesRole, LOCAL_USER, type Purpose, type Role, PAGE_PORT, type TokenRecord } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
-import { withoutEnvValues } from './redact.ts';
+import { redact, UNFILTERED_ROUTES } from './redact.ts';
 import type { Scope } from './scope.ts';
 import { ruleOf } from './scope-routes.ts';
 import { createSignatureCheck, webhookToken } from './webhooks.ts';
@@ -19,8 +19,8 @@ declare module 'fastify' {
   interface FastifyContextConfig {
     role?: Role | 'public';
     audit?: boolean;
-    /** Set by `webhookRoutes`. */
-    isWebhook?: boolean;
+    /** A token for this purpose may call it too. */
+    purpose?: Purpose;
   }
 }
 
@@ -111,7 +111,7 @@ export function installGuard(
       countFailure(clientAddress(request));
       throw new TaskOrgError('unauthorized', 'the download link is wrong or has expired; start the download again');
     }
-    const { isWebhook } = request.routeOptions.config;
+    const isWebhook = request.routeOptions.config.purpose === 'webhook';
     const bearer = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
     const token = bearer ?? (isWebhook ? webhookToken(request) : undefined);
     if (token === undefined && isWebhook) return await findSigner(request, reply);
@@ -138,15 +138,17 @@ export function installGuard(
     const needed = request.is404 ? 'viewer' : requiredRole(config);
     if (needed === 'public') return;
     const principal = await authenticate(request, reply);
-    if (!includesRole(principal.role, needed))
+    if (!includesRole(principal.role, needed) && principal.role !== config.purpose)
       throw new TaskOrgError('forbidden', `this needs the role ${needed}, and ${principal.name} is ${principal.role}`, {
         hint: `ask an admin for another ${principal.userStamp ? 'role' : 'token'}`,
       });
     refuseRepeated(request, ownName());
     if (reply.raw.closed) throw new TaskOrgError('aborted', 'the client left');
     networkRequests.set(request.raw, principal);
+    if (!includesRole(principal.role, 'operator') && !UNFILTERED_ROUTES.has(request.routeOptions.url ?? ''))
+      request.redact = redact;
     // A viewer could otherwise flush the audit log in seconds.
-    if (isAudited && principal.role === 'viewer') countViewerChange(principal.name);
+    if (isAudited && !includesRole(principal.role, 'submitter')) countViewerChange(principal.name);
     if (isAudited) audit.track(request, reply, principal);
     if (principal.stacks && !request.is404) ruleOf(request);
     // Streams end with their token. A DELETE is no stream, and may be revoking that very token.
@@ -166,10 +168,10 @@ export function installGuard(
   app.addHook('preSerialization', (request, reply, payload, done) => {
     if (reply.statusCode === 401) void reply.header('www-authenticate', 'Bearer');
     if (reply.statusCode === 429) void reply.header('retry-after', '60');
-    const principal = networkRequests.get(request.raw);
-    const stacks = reply.statusCode < 400 ? principal?.stacks : undefined;
+    if (reply.statusCode >= 400) return done(null, payload);
+    const stacks = networkRequests.get(request.raw)?.stacks;
     const shown = (stacks && ruleOf(request).filter?.(scopeOf(stacks), payload as never)) ?? payload;
-    done(null, principal && !includesRole(principal.role, 'operator') ? withoutEnvValues(shown) : shown);
+    done(null, request.redact?.(shown) ?? shown);
   });
 
   return (request, response) => {

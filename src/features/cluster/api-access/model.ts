@@ -5,7 +5,17 @@ import { Bytes, Closed, Whole } from '#model/record-schemas.ts';
 export const ROLES = ['viewer', 'submitter', 'operator', 'admin'] as const;
 export type Role = (typeof ROLES)[number];
 export const Role = Type.Enum(ROLES);
-export const includesRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed);
+
+/** Roles that only tokens have. Each may call the routes that name it, and includes no other role. */
+const PURPOSES = ['metrics', 'webhook'] as const;
+export type Purpose = (typeof PURPOSES)[number];
+export const PURPOSES_SINCE = 15;
+export const TOKEN_ROLES = [...ROLES, ...PURPOSES] as const;
+export type TokenRole = (typeof TOKEN_ROLES)[number];
+export const TokenRole = Type.Enum(TOKEN_ROLES);
+
+export const includesRole = (role: TokenRole, needed: Role): boolean =>
+  ROLES.slice(ROLES.indexOf(needed)).some((one) => one === role);
 
 export const ACCESS_LIMITS = {
   tokens: 256,
@@ -68,7 +78,7 @@ export const Stacks = Type.Array(Type.String({ pattern: '^[a-z0-9][a-z0-9_-]{0,3
 
 export const Identity = Type.Object({
   name: text(64),
-  role: Role,
+  role: TokenRole,
   expiresAt: Type.Union([Type.Number(), Type.Null()]),
   stacks: Type.Optional(Stacks),
 });
@@ -165,7 +175,7 @@ export const AuditEntry = Closed({
   id: text(16),
   at: Type.Number(),
   user: text(64),
-  role: Role,
+  role: TokenRole,
   address: text(64),
   node: text(128),
   method: text(16),

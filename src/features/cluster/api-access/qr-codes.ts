@@ -52,8 +52,8 @@ export function qrCodeRoute(app: Routes, api: ApiContext, credentials: Credentia
       const user = await credentials.user(name);
       principal = { ...principal, name: user.name, role: user.role, userStamp: user.stamp };
     }
-    const { role = principal.role } = request.body;
-    if (!includesRole(principal.role, role))
+    const { role } = request.body;
+    if (role && !includesRole(principal.role, role))
       throw new TaskOrgError('forbidden', `role: ${role} is above that of ${principal.name}`);
     // Published URLs survive a failover, and the one in use is known to work.
     const [published, inUse] = [listeners.publishedUrls(), originOf(request)];
@@ -63,7 +63,7 @@ export function qrCodeRoute(app: Routes, api: ApiContext, credentials: Credentia
       throw new TaskOrgError('refused', 'the page has no address that a phone can reach', {
         hint: 'on a machine, run task-org ui --publish DOMAIN, or task-org ui --publish address; behind your own proxy, open the page with https:// and make the code there',
       });
-    const link = credentials.createLink({ ...principal, stay }, role, USER_LIMITS.qrCodeMs);
+    const link = credentials.createLink({ ...principal, stay }, role ?? principal.role, USER_LIMITS.qrCodeMs);
     const code = `${link.code}.${tagOf(api.driver.peer.self)}`;
     const urls = origins.map((origin) => `${origin}/#code=${code}`);
     return { ...link, code, url: urls[0], urls };

@@ -25,9 +25,11 @@ import {
   LIMITED_TOKENS_SINCE,
   Name,
   Password,
+  PURPOSES_SINCE,
   Role,
   SignInLink,
   Stacks,
+  TokenRole,
   userName,
 } from './model.ts';
 import { redeem } from './qr-codes.ts';
@@ -36,7 +38,7 @@ import { isCodeMissing, type SecondFactors } from './second-factor.ts';
 
 const NewToken = fields({
   name: Name,
-  role: Role,
+  role: TokenRole,
   stacks: Type.Optional(Stacks),
   expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })),
 });
@@ -78,6 +80,7 @@ export function tokenRoutes(app: Routes, api: ApiContext, credentials: Credentia
     if (stacks && role !== 'viewer' && role !== 'operator')
       throw new TaskOrgError('invalid_input', 'role: a token that is limited to stacks is a viewer or an operator');
     if (stacks) expectVersion(api, LIMITED_TOKENS_SINCE, 'a token that is limited to stacks');
+    if (!includesRole(role, 'viewer')) expectVersion(api, PURPOSES_SINCE, `a token of the role ${role}`);
     const expiresAt = expiresMs === undefined ? null : api.clock.wall() + expiresMs;
     return credentials.issue({ name, role, expiresAt, ...(stacks && { stacks }) }, principalOf(request).name);
   });
@@ -114,13 +117,14 @@ export function sessionRoutes(
     }),
     (request) => {
       const issuer = expectNoSession(principalOf(request));
-      const { role = issuer.role } = request.body;
-      if (!includesRole(issuer.role, role)) throw new TaskOrgError('forbidden', `role: ${role} is above your own`);
+      const { role } = request.body;
+      if (role && !includesRole(issuer.role, role))
+        throw new TaskOrgError('forbidden', `role: ${role} is above your own`);
       const origins = listeners.urls();
       if (issuer.id !== undefined) origins.unshift(originOf(request));
       if (origins.length === 0)
         throw new TaskOrgError('refused', listeners.problems[0] ?? 'the network API is off here; set api.enabled');
-      const link = credentials.createLink(issuer, role);
+      const link = credentials.createLink(issuer, role ?? issuer.role);
       const urls = [...new Set(origins)].map((origin) => `${origin}/#code=${link.code}`);
       return { ...link, url: urls[0], urls };
     },
@@ -145,6 +149,8 @@ export function sessionRoutes(
         principal = { name, role, userStamp: stamp, expiresAt: null, stay };
       } else if (code !== undefined) principal = await redeem(ctx, credentials, code);
       else principal = expectNoSession(await credentials.verify(token?.trim() ?? ''));
+      if (!includesRole(principal.role, 'viewer'))
+        throw new TaskOrgError('forbidden', `a token of the role ${principal.role} cannot sign in`);
       if (principal.userStamp) audit.track(request, reply, principal);
       return withIsUser(await credentials.openSession(principal, device));
     },

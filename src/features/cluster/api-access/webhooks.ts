@@ -18,7 +18,7 @@ const MAX_GITEA_FORM_BYTES = 1024 ** 2;
 
 const refusal = (message: string): TaskOrgError =>
   new TaskOrgError('unauthorized', message, {
-    hint: "the webhook's secret must be an API token of the role viewer: task-org api-token create NAME --role viewer",
+    hint: "the webhook's secret must be an API token of the role webhook: task-org api-token create NAME --role webhook",
   });
 
 async function readBody(body: IncomingMessage, onChunk?: (chunk: Buffer) => void): Promise<void> {
@@ -40,7 +40,7 @@ export function webhookRoutes(parent: Routes, add: (app: Routes) => void): void 
     app.removeAllContentTypeParsers();
     app.addContentTypeParser('*', (request: FastifyRequest) => readBody(request.raw));
     app.addHook('onRoute', (route) => {
-      route.config = { ...route.config, isWebhook: true };
+      route.config = { ...route.config, purpose: 'webhook' };
     });
     add(app);
   });
@@ -75,7 +75,10 @@ export function createSignatureCheck(
     const signed = signedPart(request, Buffer.concat(chunks));
     await credentials.catchUp();
     // A signature does not name its token, so each one is tried. A git server needs no higher role.
-    for (const record of credentials.list().filter(({ kind, role }) => kind === 'token' && role === 'viewer')) {
+    const signers = credentials
+      .list()
+      .filter(({ kind, role }) => kind === 'token' && (role === 'webhook' || role === 'viewer'));
+    for (const record of signers) {
       // HMAC replaces a key of more than 64 bytes by its hash (RFC 2104, section 2), and that hash is what the cluster stores of a token.
       const key = await subtle.importKey('raw', Buffer.from(record.hash, 'hex'), HMAC, false, ['verify']);
       if (!(await subtle.verify(HMAC, key, Buffer.from(hex, 'hex'), signed))) continue;

@@ -10,13 +10,15 @@ import { describeDifference } from '#features/data/replication/text.ts';
 import { viewHolds } from '#services/api/backup-marks.ts';
 import { describeHold } from '#services/api/hold-text.ts';
 import { describeProgress } from '#services/api/copies-text.ts';
-import type { NodeView, TaskView } from '#services/api/schemas.ts';
+import type { NodeView, SlotView, TaskView } from '#services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 import { ORIGINAL_FAULTS } from '#model/machine-faults.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TieBreakerView } from '#model/tie-breaker.ts';
 import type { StackCheckView } from '#model/copy-views.ts';
 import { digestOf } from '#core/state/stable.ts';
+
+// An alert leaves the cluster, so it never repeats an error of a task or a reason that can quote one. Those can hold a stack's variables.
 
 export const alert = (type: Alert['type'], subject: string, message: string, id = subject): Alert => ({
   key: `${type}/${id}`,
@@ -42,6 +44,13 @@ export const faultAlerts = ({ name, faults = [] }: Pick<NodeView, 'name' | 'faul
     return stacks?.map((stack) => raise(about(stack), `${kind}/${stack}`)) ?? raise(`${cause}; ${remedy}`, kind);
   });
 
+function describeFailure({ cause, health, exitCode }: SlotView): string {
+  if (health === 'unhealthy' || cause?.kind === 'unhealthy') return 'unhealthy';
+  if (cause?.kind === 'port-in-use') return `port ${cause.ports.join(', ')} is in use`;
+  if (cause?.kind === 'image-missing') return 'its image is missing';
+  return exitCode === null ? 'it does not run' : `exit code ${exitCode}`;
+}
+
 export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): Alert[] {
   const { name, data, slots, startedAt } = task;
   if (task.desired !== 'running') return [];
@@ -50,23 +59,22 @@ export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): 
     ({ state, health }) => state === 'failed' || state === 'backoff' || health === 'unhealthy',
   );
   if (failing) {
-    const reason = failing.error || (failing.health === 'unhealthy' ? 'unhealthy' : `exit code ${failing.exitCode}`);
-    alerts.push(alert('task.failing', name, `task ${name} is failing on ${failing.node}: ${reason}`));
+    const message = `task ${name} is failing on ${failing.node}: ${describeFailure(failing)}`;
+    alerts.push(alert('task.failing', name, `${message}; see task-org why ${name}`));
   }
   const ageMs = now - Math.max(data?.recoveryPointAt ?? 0, startedAt ?? now);
   const isDue = data && data.history !== 'offsite' && slots.some(({ state }) => state === 'running');
   if (isDue && ageMs > overdueAfterMs(backupEveryMs)) {
     const message = `task ${name} has had no backup for ${Math.round(ageMs / 60_000)} minutes`;
-    alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
+    alerts.push(alert('backup.stale', name, data.error ? `${message}; see task-org why ${name}` : message));
   }
   return alerts;
 }
 
 /** Takes the record, because a view does not tell a replica that lost its machine from one that never had one. */
 export function waitingAlerts({ spec: { name }, desired, slots }: TaskRecord): Alert[] {
-  const [reason] = slots.flatMap(({ state }) => (state.kind === 'closed' ? state.reason : []));
-  if (desired !== 'running' || reason === undefined) return [];
-  return [alert('task.waiting', name, `task ${name} waits for a machine (${reason}); see task-org why ${name}`)];
+  if (desired !== 'running' || !slots.some(({ state }) => state.kind === 'closed')) return [];
+  return [alert('task.waiting', name, `task ${name} waits for a machine; see task-org why ${name}`)];
 }
 
 /** A volume counts as degraded until it is in sync again, so that a resync that has only begun does not resolve the alert. */
@@ -144,16 +152,18 @@ export const tieBreakerAlerts = (view: TieBreakerView | undefined): Alert[] =>
 
 /** An open alert of a failure stays while checks cannot be tried, even after the failure has left the stack's history. */
 export const checkAlerts = ({ stack, problems, last }: StackCheckView, open: readonly Alert[]): Alert[] => {
-  const alerts = problems.map(({ kind, problem, next }) => {
-    const text = `stack ${stack}: ${problem}`.slice(0, WEBHOOK_LIMITS.messageLength - next.length - 8);
-    return alert(`check.${kind}`, stack, `${text}. Next: ${next}`);
+  const alerts = problems.map(({ kind, next }) => {
+    const problem = kind === 'failed' ? 'it did not start from its backups' : 'its scheduled checks could not be tried';
+    return alert(`check.${kind}`, stack, `stack ${stack}: ${problem}. Next: ${next}`);
   });
   if (last?.outcome !== 'not-tried' || problems.some(({ kind }) => kind === 'failed')) return alerts;
   return [...alerts, ...open.filter(({ type, subject }) => type === 'check.failed' && subject === stack)];
 };
 
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
-  problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];
+  problem === undefined
+    ? []
+    : [alert('reboot.stopped', 'cluster', 'the reboot stopped. Next: task-org cluster reboot --status')];
 
 /** Returns one alert for each newer image and digest. Both the records and the alert's type exist only from version 11. */
 export const newerImageAlerts = (state: ClusterState, sinceIndex: number): Alert[] =>

@@ -5,6 +5,8 @@ import { activeUpdates, stackUpdates, type Update } from '#features/applications
 import { alert } from './conditions.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 
+type GitProblem = ReturnType<typeof gitProblems>[number];
+
 /** An outcome that no master could deliver for this long is dropped. */
 const DUE_FOR_MS = 3 * 86_400_000;
 
@@ -16,10 +18,19 @@ const TYPES: Partial<Record<Update['state'], Alert['type']>> = {
 };
 
 function updateAlert(type: Alert['type'], stack: string, update: Update): Alert {
-  const full = adviseAfter(stack, update);
+  const status = `task-org compose -p ${stack} update --status`;
+  const hasFailedTrial = update.state === 'skipped' && update.trial?.outcome === 'failed';
+  // The reason may quote a task's error.
+  const reason = hasFailedTrial
+    ? `It failed its trial on a copy: task-org try ${stack} --logs`
+    : `For the reason: ${status}`;
+  const full = [update.reason && reason, adviseAfter(stack, update)].filter(Boolean).join('. ');
   const fits = full.length <= WEBHOOK_LIMITS.messageLength / 2;
-  const advice = fits ? full : `For the next steps: task-org compose -p ${stack} update --status`;
-  const summary = describeUpdate(stack, update).slice(0, WEBHOOK_LIMITS.messageLength - advice.length - 2);
+  const advice = fits ? full : `For the next steps: ${status}`;
+  const summary = describeUpdate(stack, { ...update, reason: '' }).slice(
+    0,
+    WEBHOOK_LIMITS.messageLength - advice.length - 2,
+  );
   return alert(type, stack, advice ? `${summary}. ${advice}` : summary, `${stack}/${update.id}/${update.changedAt}`);
 }
 
@@ -35,11 +46,17 @@ export const updateAlerts = (state: ClusterState, sinceIndex: number, now: numbe
     });
   });
 
+/** A stack's own problem may quote its files with their variables substituted. */
+function describeGitProblem(name: string, kind: GitProblem['state'], problem: string): string {
+  if (kind === 'unreachable' || kind === 'incomplete') return `repository ${name}: ${problem}`;
+  const what = kind === 'missing' ? 'git no longer has it, and it runs on' : `its newest commit is ${kind}`;
+  return `stack ${name}: ${what}; see task-org git show ${name}`;
+}
+
 /** A commit whose update has failed is left out, because the update has an alert. */
 export const gitAlerts = (state: ClusterState, now: number): Alert[] =>
   gitProblems(state, now).flatMap(({ name, state: kind, problem, next, id }) => {
-    const subject = `${kind === 'unreachable' || kind === 'incomplete' ? 'repository' : 'stack'} ${name}`;
-    const text = `${subject}: ${problem}`.slice(0, WEBHOOK_LIMITS.messageLength - next.length - 8);
+    const text = describeGitProblem(name, kind, problem).slice(0, WEBHOOK_LIMITS.messageLength - next.length - 8);
     return kind === 'failed'
       ? []
       : alert(kind === 'held' ? 'git.held' : 'git.failing', name, `${text}. Next: ${next}`, id);

@@ -65,7 +65,7 @@ export function stackLogRoute(app: Routes, { driver: { peer }, logs }: ApiContex
   let replicasOpen = 0;
   app.get(
     '/stacks/:name/logs',
-    route('viewer', "Kept output of a stack's replicas, with timestamps", bytesOf(NDJSON_TYPE, lines), {
+    route('operator', "Kept output of a stack's replicas, with timestamps", bytesOf(NDJSON_TYPE, lines), {
       params: Type.Object({ name: Type.String() }),
       querystring: fields({
         follow: flag('also across restarts and failovers'),

@@ -35,12 +35,12 @@ export function createWebPageService(ownersOf: OwnersOf): FeatureService {
           ),
           exposeHeadRoute: false,
         },
-        (_request, reply) => {
+        (request, reply) => {
           watch ??= new ClusterWatch(api, historyOf(api));
           if (watch.isFull)
             throw new TaskOrgError('busy', 'too many pages are open on this peer', { hint: 'use another peer' });
           const stream = new PassThrough();
-          watch.add(stream);
+          watch.add(stream, request.redact);
           return reply.type(NDJSON_TYPE).send(stream);
         },
       );

@@ -31,12 +31,14 @@ export interface WatchUpdate extends ConsensusView, ProblemFields {
   readonly hasReports: boolean;
 }
 
+type Redact = (update: WatchUpdate) => WatchUpdate;
+
 /** Computes each update once for all watchers, and nothing while there are none. */
 export class ClusterWatch {
   readonly #api: ApiContext;
   readonly #history: MemberHistory;
-  /** Whether each has had its first update. */
-  readonly #watchers = new Map<Writable, boolean>();
+  /** `isCurrent`: it has had its first update. */
+  readonly #watchers = new Map<Writable, { isCurrent: boolean; readonly redact: Redact | undefined }>();
   #sent = new Map<string, string>();
   #waiting: WaitingTasks = new Map();
   #backups: LastLooks = new Map();
@@ -57,9 +59,9 @@ export class ClusterWatch {
     return this.#watchers.size >= MAX_WATCHERS;
   }
 
-  add(watcher: Writable): void {
+  add(watcher: Writable, redact?: Redact): void {
     if (this.#watchers.size === 0) this.#hasReports = false;
-    this.#watchers.set(watcher, false);
+    this.#watchers.set(watcher, { isCurrent: false, redact });
     this.#heartbeat ??= setInterval(() => void this.#refresh(), HEARTBEAT_MS).unref();
     watcher.once('close', () => {
       this.#watchers.delete(watcher);
@@ -131,11 +133,14 @@ export class ClusterWatch {
       failover,
       ...views.problemFields(),
     };
-    const line = JSON.stringify(update);
-    for (const [watcher, isCurrent] of this.#watchers) {
+    const lines = new Map<Redact | undefined, string>();
+    for (const [watcher, reader] of this.#watchers) {
+      const { isCurrent, redact } = reader;
+      const lineOf = (one: WatchUpdate): string => `${JSON.stringify(redact?.(one) ?? one)}\n`;
       if (watcher.writableLength > MAX_BACKLOG_BYTES) watcher.destroy();
-      else watcher.write(`${isCurrent ? line : JSON.stringify({ ...update, tasks })}\n`);
-      this.#watchers.set(watcher, true);
+      else if (isCurrent) watcher.write(lines.getOrInsertComputed(redact, () => lineOf(update)));
+      else watcher.write(lineOf({ ...update, tasks }));
+      reader.isCurrent = true;
     }
   }
 }

@@ -49,7 +49,9 @@ it('names the service, the reason and the logs of a failure, and lists the copie
   const { status, lines, alerts, metrics } = await shown([PASSED, FAILED]);
   const [problem, next] = ['db did not start from its backups: exit code 1', 'task-org try shop --logs'];
   expect(status.problems).toEqual([{ kind: 'check', name: 'shop', problem, next }]);
-  expect(alerts).toMatchObject([{ subject: 'shop', message: `stack shop: ${problem}. Next: ${next}` }]);
+  expect(alerts).toMatchObject([
+    { subject: 'shop', message: `stack shop: it did not start from its backups. Next: ${next}` },
+  ]);
   expect(lines[1]).toBe(`Copies    ${COPY} of shop, on n2, ends within 1h`);
   const listed = readFileSync('docs/metrics.md', 'utf8').match(/(?<=^\| `)taskorg_stack_check_\w+/gm);
   expect(metrics?.match(/(?<=^# TYPE )\w+/gm)).toEqual(listed);

@@ -139,7 +139,8 @@ describe('a trial that fails', () => {
     m.fire(TRY);
     expect([await m.outcome(), m.world.stops, m.task('app').specVersion]).toEqual(['skipped', 0, 1]);
     expect(m.pinOf('app')).toMatchObject({ ...pin(1), held: { builtAt: 2 } });
-    const message = expect.stringMatching(/failed its trial on a copy: app: is unhealthy.*task-org try shop --logs/);
+    const message = expect.stringMatching(/failed its trial on a copy: task-org try shop --logs/);
+    expect(JSON.stringify(m.alerts())).not.toContain('is unhealthy');
     expect(m.alerts()).toMatchObject([{ type: 'update.failed', message }]);
     m.fire(TRY);
     expect([await m.outcome(), m.tryUpdate.mock.calls.length]).toEqual(['unchanged', 1]);

@@ -9,7 +9,7 @@ import { Credentials } from '#features/cluster/api-access/credentials.ts';
 import { Listeners } from '#features/cluster/api-access/listeners.ts';
 import { requiredRole } from '#features/cluster/api-access/guard.ts';
 import { createAttemptLimit } from '#features/cluster/api-access/rate-limit.ts';
-import { withoutEnvValues } from '#features/cluster/api-access/redact.ts';
+import { redact } from '#features/cluster/api-access/redact.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { PeerSettings } from '#model/config-schema.ts';
 import { clusterId } from '#model/ids.ts';
@@ -102,10 +102,34 @@ it('keeps a route without a role for admins', () => {
   expect([undefined, {}, { audit: false }].map(requiredRole)).toEqual(['admin', 'admin', 'admin']);
 });
 
-it("hides the environment values of a job's tasks", () => {
-  const job = (KEY: string) => ({
+it('hides every text that is not known to be harmless, at any depth', () => {
+  const job = (text: string, labels: object) => ({
     name: 'job',
-    spec: { tasks: [{ spec: { env: { KEY }, labels: { env: 'prod' } } }] },
+    error: '',
+    backup: text,
+    newField: { count: 1, detail: [text], constructor: text },
+    spec: { tasks: [{ spec: { image: 'a', env: { name: text }, labels, healthCheck: { check: { path: text } } } }] },
   });
-  expect(withoutEnvValues(job('secret'))).toEqual(job('(hidden)'));
+  expect(redact(job('a secret', { name: 'secret' }))).toEqual(job('(hidden)', {}));
+});
+
+it('hides the texts in which a peer has recorded the output of a check, and the paths of domains', () => {
+  const message = 'db failed a health check on node1: secret';
+  const answer = {
+    slots: [{ error: message, cause: { kind: 'unhealthy' } }],
+    decisions: [{ what: 'check-failed', reason: message }],
+    events: [
+      { type: 'slot.check-failed', subject: 'db', message },
+      { type: 'peer.admitted', subject: 'node2', message: 'node2 joined' },
+    ],
+    domains: ['a.example/secret'],
+    items: [{ domain: 'a.example/secret', path: '/secret' }],
+  };
+  expect(redact(answer)).toMatchObject({
+    slots: [{ error: 'unhealthy' }],
+    decisions: [{ reason: '(hidden)' }],
+    events: [{ message: 'db: slot.check-failed' }, { message: 'node2 joined' }],
+    domains: ['a.example'],
+    items: [{ domain: 'a.example', path: '(hidden)' }],
+  });
 });

@@ -37,7 +37,7 @@ it('reports a replica that has waited a minute since it lost its machine, but no
   const tracker = new AlertTracker();
   expect([0, 59_000].flatMap((now) => tracker.step(alerts('closed'), new Map(), now))).toEqual([]);
   expect(tracker.step(alerts('closed'), new Map(), 60_000)).toMatchObject([
-    { alert: { key: 'task.waiting/v', message: expect.stringContaining('(it yielded)') } },
+    { alert: { key: 'task.waiting/v', message: 'task v waits for a machine; see task-org why v' } },
   ]);
 });
 

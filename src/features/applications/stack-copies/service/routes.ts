@@ -175,7 +175,7 @@ function checkRoutes(app: Routes, api: ApiContext): void {
   );
   app.get(
     '/stacks/:name/checks/logs',
-    route('viewer', "The output of a stack's last check that failed, and of its last trial", itemsOf(FailureLog), {
+    route('operator', "The output of a stack's last check that failed, and of its last trial", itemsOf(FailureLog), {
       params,
     }),
     ({ params: { name } }) => ({ items: failureLogs.get(peer.state(), name) ?? [] }),

@@ -67,7 +67,7 @@ export async function carryOut(given: Omit<Work, 'stops'>): Promise<void> {
       signal.throwIfAborted();
       const { code, message, hint } = toTaskOrgError(cause);
       const why = [message, hint].filter(Boolean).join('; ');
-      api.log.warn({ stack, error: message }, 'a step of an update failed');
+      api.log.warn({ stack, code }, 'a step of an update failed');
       // An attempt that has not stopped the stack has cost no downtime, so it may be repeated any number of times.
       const mayRepeat = isPreparing && work.stops.count === stopsBefore && code !== 'invalid_input' && isDue(work);
       obstacle = mayRepeat ? (code === 'busy' ? message : whyWaiting(api, stack)) : undefined;

@@ -4,7 +4,7 @@ import { clientAction, collect, examples, listOptions } from '#terminal/command.
 import { age, type Column, type ListOptions, note, print, printList, time } from '#terminal/output.ts';
 import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
 import { lifetimeMs } from '#terminal/time-options.ts';
-import { type ApiTokenView, type AuditEntry, type IssuedToken, ROLES } from '../model.ts';
+import { type ApiTokenView, type AuditEntry, type IssuedToken, TOKEN_ROLES } from '../model.ts';
 
 const TOKEN_COLUMNS: Column<ApiTokenView>[] = [
   ...(['id', 'name', 'kind', 'role'] as const).map((key) => ({
@@ -39,10 +39,16 @@ export function apiTokenCommands(program: Command): void {
   const create = group
     .command('create <name>')
     .description('create a token and print it')
-    .addOption(new Option('--role <role>', 'what it may do').choices(ROLES).default('viewer'))
+    .addOption(new Option('--role <role>', 'what it may do').choices(TOKEN_ROLES).default('viewer'))
     .option('--expires <duration>', 'its lifetime (default: until it is revoked)', lifetimeMs)
     .option('--stack <name>', 'limit it to this stack; repeatable', collect, [])
-    .addHelpText('after', examples('task-org api-token create ci --role operator --expires 90d'));
+    .addHelpText(
+      'after',
+      examples(
+        'task-org api-token create ci --role operator --expires 90d',
+        'task-org api-token create prometheus --role metrics',
+      ),
+    );
   clientAction(create, async (client, name: string, { role, expires, stack }: CreateOptions) => {
     const body = { name, role, expiresMs: expires, ...(stack.length > 0 && { stacks: stack }) };
     print((await client.json<IssuedToken>('POST', '/v1/api-tokens', body)).token);

@@ -180,10 +180,15 @@ export function jobRoutes(app: Routes, api: ApiContext): void {
   );
   app.get(
     '/jobs/:job/logs',
-    route('viewer', 'Output of a task in one attempt of a job', bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."), {
-      params,
-      querystring: LogsQuery,
-    }),
+    route(
+      'operator',
+      'Output of a task in one attempt of a job',
+      bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."),
+      {
+        params,
+        querystring: LogsQuery,
+      },
+    ),
     async (request, reply) => {
       const frames = await openLogs(api, request.params.job, request.query, whileWaited(reply));
       return reply.type(FRAMES_TYPE).send(frames);

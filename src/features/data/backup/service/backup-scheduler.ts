@@ -28,7 +28,7 @@ import { dataOf, flushVolume, isInVolume } from './volume-context.ts';
 import { type Entry, type LastCapture, type Occasion, runBackup, stampOf, type Together } from './run-backup.ts';
 import { reportSavedAtShutdown } from './save-stopped.ts';
 import { untilStalled } from './set-locks.ts';
-import type { Writer } from './snapshots.ts';
+import { HookFailed, type Writer } from './snapshots.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { LastBackup } from '#ports/task-backups.ts';
 
@@ -225,7 +225,8 @@ export function createBackupScheduler(
         return result.backup;
       })
       .catch((error: unknown) => {
-        if (!signal.aborted) entry.status = { ...entry.status, error: toTaskOrgError(error).message };
+        const output = error instanceof HookFailed && error.output ? `: ${error.output}` : '';
+        if (!signal.aborted) entry.status = { ...entry.status, error: toTaskOrgError(error).message + output };
         throw error;
       })
       .finally(() => {

@@ -94,7 +94,7 @@ export async function runDrill(
   const at = clock.wall();
   const { root, sizeBytes } = backup;
   const drilled: Drill = { root, at, by: peer.self, sizeBytes, ...times, error };
-  log.info({ set: set.id, root, ...times, error }, error === '' ? 'a drill passed' : 'a drill failed');
+  log.info({ set: set.id, root, ...times }, error === '' ? 'a drill passed' : 'a drill failed');
   const done = await ctx.propose({ type: 'backup.drill', by: peer.self, at, set: set.id, drilled });
   if (!done.ok) throw new TaskOrgError('no_quorum', `the drill was not recorded: ${done.message}`, { retryable: true });
   return drilled;

@@ -96,6 +96,16 @@ export async function runBeforeHook(writer: Writer, signal: AbortSignal): Promis
   });
 }
 
+/** The output can hold a password, so it is not in the message, which is logged. */
+export class HookFailed extends TaskOrgError {
+  readonly output: string;
+  constructor(name: 'before' | 'after', exitCode: number | null, output: string) {
+    const hint = `fix backup.${name} in the task's document${output && `; it printed: ${output}`}`;
+    super('refused', `the backup's ${name} command exited with ${exitCode}`, { retryable: true, hint });
+    this.output = output;
+  }
+}
+
 export async function runHook(
   { replicaId, runtime }: Writer,
   name: 'before' | 'after',
@@ -106,9 +116,5 @@ export async function runHook(
   const both = AbortSignal.any([signal, AbortSignal.timeout(HOOK_TIMEOUT_MS)]);
   const read = firstCharacters(HOOK_OUTPUT_CHARACTERS);
   const { exitCode, output } = await runInReplica(runtime, replicaId, command, read, both);
-  if (exitCode !== 0)
-    throw new TaskOrgError('refused', `the backup's ${name} command exited with ${exitCode}: ${output.trim()}`, {
-      retryable: true,
-      hint: `fix backup.${name} in the task's document`,
-    });
+  if (exitCode !== 0) throw new HookFailed(name, exitCode, output.trim());
 }
