@@ -14,3 +14,11 @@ export function cidrMatcher(cidr: string): (address: string) => boolean {
     return ip?.kind() === base.kind() && ip.match(base, prefix);
   };
 }
+
+export const PRIVATE_IPV4_RANGES: readonly string[] = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16'];
+
+/** Whether a list of local clients admits a socket's remote address: private, loopback or link-local. */
+export const isLocalClient = (address: string | undefined): boolean =>
+  address !== undefined &&
+  ipaddr.isValid(address) &&
+  ['private', 'uniqueLocal', 'loopback', 'linkLocal'].includes(ipaddr.process(address).range());

@@ -5,7 +5,7 @@ import type { BuiltNode } from './node.ts';
 
 /** A network between the containers of one machine, made and removed as they come and go. */
 export const isContainerNetwork = (name: string): boolean =>
-  /^(docker|br-[0-9a-f]{12}$|veth|cni|flannel|podman|torg[vw]?-)/.test(name);
+  /^(docker|br-[0-9a-f]{12}$|veth|cni|flannel|podman|torg[cvw]?-)/.test(name);
 /** Ends the interface label of a task's floating address. */
 export const FLOATING_LABEL = ':to';
 /** Addresses of the service network, and floating ones, are never advertised as the machine's. */

@@ -6,7 +6,7 @@ import { listenOrInherit } from '#services/handover.ts';
 import type { Listener } from '#services/listeners.ts';
 import { relay, reset } from '#services/relay.ts';
 import type { ProxyRoute } from './model.ts';
-import { BACKEND_WAIT_MS, connectToBackend, MAX_CONNECTIONS } from './sockets.ts';
+import { BACKEND_WAIT_MS, connectToBackend, MAX_CONNECTIONS, wouldLookLocal } from './sockets.ts';
 
 /** Longer than clients keep an idle connection, so that they close it first. */
 const KEEP_ALIVE_MS = 75_000;
@@ -74,6 +74,8 @@ export async function listenHttpProxy(initial: ProxyRoute): Promise<Listener<Pro
         .end(`${route.task}: ${text}\n`);
     for (let attempt = 1; ; attempt++) {
       const upstream = await connect(incoming.socket);
+      if (upstream === undefined && wouldLookLocal(route, incoming.socket))
+        return fail(403, 'this port is for clients with a private address');
       if (upstream === undefined) return fail(503, `nothing was ready within ${BACKEND_WAIT_MS / 1000} s`);
       const isAnswered = await forward(incoming, response, upstream).catch(() => false);
       if (isAnswered) return;

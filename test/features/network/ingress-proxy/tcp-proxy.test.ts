@@ -1,8 +1,9 @@
 import { once } from 'node:events';
-import { type AddressInfo, connect, createServer } from 'node:net';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import type { ProxyRoute } from '#features/network/ingress-proxy/model.ts';
+import { connectToBackend, wouldLookLocal } from '#features/network/ingress-proxy/sockets.ts';
 import { listenProxy } from '#features/network/ingress-proxy/tcp-proxy.ts';
 import type { Endpoint } from '#model/endpoint.ts';
 import { createListenerSet, endpointKey, statusOf } from '#services/listeners.ts';
@@ -44,6 +45,15 @@ describe('TCP proxy', () => {
     expect(await twice()).toBe('ab');
     a.close();
     expect(await twice()).toBe('bb');
+  });
+
+  it('passes a public client on only where it would not look local', async () => {
+    const from = (remoteAddress: string) => ({ remoteAddress, destroyed: false }) as Socket;
+    const local = route([await backend('a')]);
+    expect(await connectToBackend(() => local, 0, from('198.51.100.7'))).toBeUndefined();
+    const connection = await connectToBackend(() => local, 0, from('192.168.1.7'));
+    expect(await text(connection?.upstream.end() ?? expect.unreachable())).toBe('a');
+    expect(wouldLookLocal(route([{ host: '203.0.113.2', port: 80 }]), from('198.51.100.7'))).toBe(false);
   });
 
   it.each([0, 8_000_000])(

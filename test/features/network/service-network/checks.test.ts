@@ -43,12 +43,12 @@ describe('iptables rules', () => {
 
   it("go ahead of Docker 28's drop of routed packets, and need the raw table only if it is in use", () => {
     const raw = (text: string) => changesFor(text).filter(({ args }) => args[1] === 'raw');
-    const args = `-t raw -I PREROUTING -s 10.200.0.0/14 -d 10.200.0.0/14 -m comment --comment ${TAG} -j ACCEPT`.split(
-      ' ',
+    const all = ['-s 10.200.0.0/14 -d 10.200.0.0/14', '-d 10.200.0.0/14 -i torgc-test'].map((match) =>
+      `-t raw -I PREROUTING ${match} -m comment --comment ${TAG} -j ACCEPT`.split(' '),
     );
     const drop = '*raw\n-A PREROUTING -d 10.201.0.2/32 ! -i torg-test -j DROP';
-    expect(raw(`${drop}\n${DOCKER_28}`)).toEqual([{ args, isOptional: false }]);
-    expect(raw(DOCKER_20)).toEqual([{ args, isOptional: true }]);
+    expect(raw(`${drop}\n${DOCKER_28}`)).toEqual(all.map((args) => ({ args, isOptional: false })));
+    expect(raw(DOCKER_20)).toEqual(all.map((args) => ({ args, isOptional: true })));
   });
 
   it("stay behind the administrator's, and move when Docker's chains return", () => {
@@ -58,8 +58,8 @@ describe('iptables rules', () => {
     const saved = [...ours, ...parseSavedRules(`${DOCKER_20}\n${user}`)];
     const changes = ruleChanges(saved, TAG, wantedRules(saved, topology, []));
     expect(changes.map(({ args }) => args.slice(2, args[2] === '-I' ? 5 : 4).join(' '))).toEqual([
-      ...Array(4).fill('-I DOCKER-USER 2'),
-      ...Array(6).fill('-D FORWARD'),
+      ...Array(6).fill('-I DOCKER-USER 2'),
+      ...Array(8).fill('-D FORWARD'),
     ]);
   });
 

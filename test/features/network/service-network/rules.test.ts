@@ -49,8 +49,8 @@ it('a closed stack admits only its own tasks and health checks, and an offline t
   expect([chains.get('closed_forward')?.rules, chains.get('closed_output')?.rules]).toEqual([
     [
       `ct state new ip daddr ${own} ip saddr != 10.200.0.0/14 goto refuse`,
-      `ct state new ip daddr ${own} ip saddr { 10.201.3.2, 10.201.1.1 } goto refuse`,
-      'ct state new ip daddr { 10.201.3.2, 10.201.1.1 } ip saddr { 10.201.0.5 } goto refuse',
+      `ct state new ip daddr ${own} ip saddr { 10.201.3.2, 10.201.1.1, 10.201.1.0 } goto refuse`,
+      'ct state new ip daddr { 10.201.3.2, 10.201.1.1, 10.201.1.0 } ip saddr { 10.201.0.5 } goto refuse',
     ],
     [`ct state new ip daddr ${own} ct status dnat goto refuse`, 'ct state new ip daddr { 10.201.0.5 } goto refuse'],
   ]);

@@ -1,9 +1,11 @@
 import { IsIPv4 } from 'typebox/format';
+import { PRIVATE_IPV4_RANGES } from '#model/ip-address.ts';
 
 // The address plan. The first quarter of the cluster's range holds virtual IPs (VIPs); the rest is one /24 per machine.
 
 const SUBNET_SIZE = 256;
-const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', '198.18.0.0/15'];
+export const SUBNET_MASK = '255.255.255.0';
+const PRIVATE_RANGES = [...PRIVATE_IPV4_RANGES, '100.64.0.0/10', '198.18.0.0/15'];
 
 const toNumber = (address: string): number => address.split('.').reduce((sum, part) => sum * 256 + Number(part), 0);
 const toText = (n: number): string => `${n >>> 24}.${(n >>> 16) & 255}.${(n >>> 8) & 255}.${n & 255}`;
@@ -28,6 +30,8 @@ export const addressAt = (cidr: string, offset: number): string => toText(parseC
 
 export const vipRange = (range: string): string => `${addressAt(range, 0)}/${parseCidr(range).prefix + 2}`;
 export const vipCapacity = (range: string): number => parseCidr(range).size / 4 - 2;
+/** The local address from which a relay connects for a public client. It is no task's, and never leaves the machine. */
+export const publicRelayAddress = (range: string): string => addressAt(range, 0);
 export const vipAt = (range: string, index: number): string => addressAt(range, index + 1);
 
 export const machineCapacity = (range: string): number => (parseCidr(range).size * 0.75) / SUBNET_SIZE;

@@ -1,5 +1,5 @@
 import { isProbedByPeer, networkMode } from '#model/task-network.ts';
-import { gatewayOf, subnetAt } from './addresses.ts';
+import { addressAt, gatewayOf, subnetAt } from './addresses.ts';
 import type { Service } from './directory.ts';
 import type { Topology } from './links.ts';
 import type { Chain } from './ruleset.ts';
@@ -25,13 +25,16 @@ export function closingChains({ range, others }: Topology, services: Addresses):
     ([{ spec }]) => spec.stack,
   );
   const [forward, output]: [string[], string[]] = [[], []];
+  const subnets = others.map(({ index }) => subnetAt(range, index));
   for (const [stack, own] of closed) {
     // A service on its machine's network connects from the machine's addresses. A group's idle owner is no service.
     const admitsMachines = own.some(([{ spec }]) => spec.service !== undefined && networkMode(spec) === 'host');
-    const gateways = admitsMachines ? [] : others.map(({ index }) => gatewayOf(subnetAt(range, index)));
+    const gateways = admitsMachines ? [] : subnets.map(gatewayOf);
+    // A subnet's first address stands for public clients.
+    const publicClients = subnets.map((subnet) => addressAt(subnet, 0));
     const outsiders = setOf(
       services.filter(([{ spec }]) => spec.stack !== stack),
-      gateways,
+      [...gateways, ...publicClients],
     );
     forward.push(...refusal(setOf(own), `ip saddr != ${range} `));
     forward.push(...refusal(setOf(own), outsiders && `ip saddr ${outsiders} `));

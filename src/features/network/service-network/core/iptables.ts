@@ -1,4 +1,5 @@
 import { GATEWAY_DNS_PORT } from '../model.ts';
+import { CLIENT_TUNNEL_PORT } from './client-tunnel.ts';
 import type { Topology } from './links.ts';
 
 // A packet must pass every table, so what our nftables table accepts must also get past Docker's rules and its DROP policy.
@@ -40,8 +41,10 @@ export function wantedRules(saved: SavedRules, topology: Topology, exits: readon
     `${forward} -s ${range} -d ${range} ${jump} ACCEPT`,
     `${forward} -d ${range} -m conntrack --ctstate DNAT ${jump} ACCEPT`,
     `${forward} -s ${range} -m conntrack --ctstate DNAT ${jump} ACCEPT`,
+    `${forward} -d ${range} -i ${names.clients} ${jump} ACCEPT`,
+    `${forward} -s ${range} -o ${names.clients} ${jump} ACCEPT`,
     // Keeps unpublished ports closed while our table is missing.
-    `${forward} ! -s ${range} -d ${topology.overlaps.length > 0 ? topology.subnet : range} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT ${jump} DROP`,
+    `${forward} ! -s ${range} -d ${topology.overlaps.length > 0 ? topology.subnet : range} ! -i ${names.clients} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT ${jump} DROP`,
     ...exits.flatMap((device) => [
       `${forward} -s ${range} -o ${device} ${jump} ACCEPT`,
       `${forward} -d ${range} -i ${device} -m conntrack --ctstate RELATED,ESTABLISHED ${jump} ACCEPT`,
@@ -52,8 +55,10 @@ export function wantedRules(saved: SavedRules, topology: Topology, exits: readon
         (p) => `filter -A INPUT -d ${gateway}/32 -i ${names.bridge} -p ${p} -m ${p} --dport ${port} ${jump} ACCEPT`,
       ),
     ),
+    `filter -A INPUT -s ${range} -d ${gateway}/32 -p udp -m udp --dport ${CLIENT_TUNNEL_PORT} ${jump} ACCEPT`,
     // Docker 28 drops routed packets for containers here, unless it created the bridge itself as `nat-unprotected`.
     `raw -A PREROUTING -s ${range} -d ${range} ${jump} ACCEPT`,
+    `raw -A PREROUTING -d ${range} -i ${names.clients} ${jump} ACCEPT`,
   ];
 }
 

@@ -2,12 +2,12 @@ import type { NodeId } from '#model/ids.ts';
 import { cidrMatcher } from '#model/ip-address.ts';
 import { PEER_PORT } from '#model/peer-address.ts';
 import type { CompleteConfig, Transport } from '../model.ts';
-import { addressAt, contains, isIpv6, overlaps, parseCidr, subnetAt } from './addresses.ts';
+import { addressAt, contains, isIpv6, overlaps, parseCidr, publicRelayAddress, subnetAt } from './addresses.ts';
 
 // The devices and routes that connect this machine's subnet to the others.
 
 /** Marks our routes. Unassigned in iproute2's rt_protos. */
-const ROUTE_PROTOCOL = '174';
+export const ROUTE_PROTOCOL = '174';
 const BRIDGE_PREFIX = 'torg-';
 const MAX_OVERLAPS = 32;
 const FIRST_PORT = 7500;
@@ -37,9 +37,11 @@ export interface HostRoute {
 
 /** Names of what a cluster owns on a machine. `bridge` also names the Docker network. */
 export const namesFor = (tag: string) => ({
+  tag,
   bridge: BRIDGE_PREFIX + tag,
   wireguard: `torgw-${tag}`,
   vxlan: `torgv-${tag}`,
+  clients: `torgc-${tag}`,
   table: `taskorg_${tag}`,
 });
 export type Names = ReturnType<typeof namesFor>;
@@ -111,7 +113,7 @@ export function chooseUplink(
 /** Not a default route, nor a half of one as VPN clients add them. */
 const isSpecific = ({ dst }: HostRoute): boolean => dst !== 'default' && !dst.endsWith('/1');
 export const isOwnRoute = (route: HostRoute, range: string): boolean =>
-  route.protocol === ROUTE_PROTOCOL && contains(range, route.dst);
+  route.protocol === ROUTE_PROTOCOL && route.table === undefined && contains(range, route.dst);
 
 /** The networks and addresses of other programs. Another cluster shows by the routes of its bridge. */
 export const foreignRoutes = (routes: readonly HostRoute[], names: Names): HostRoute[] =>
@@ -178,6 +180,7 @@ export function routeCommands(topology: Topology, present: readonly HostRoute[])
     `address replace ${gateway}/${parseCidr(topology.subnet).prefix} broadcast + dev ${names.bridge}`,
     // The kernel adds this route with the address, but not again if somebody deletes it.
     `route replace ${topology.subnet} dev ${names.bridge} proto kernel scope link src ${gateway}`,
+    `route replace local ${publicRelayAddress(range)} dev ${names.bridge}`,
     `ntable change name arp_cache dev ${names.bridge} ${BRIDGE_ARP}`,
   ];
   const widest = Math.max(uplink.mtu - OVERHEAD[transport], ...topology.others.map(({ mtu }) => mtu));

@@ -70,7 +70,7 @@ function remediesFor(settings: Settings, paths: readonly Path[]): string {
   return [...new Set(targets.map((target) => remedyFor(settings, target)))].slice(0, 2).join('; ');
 }
 
-function namesOf(paths: readonly Path[]): string {
+export function namesOf(paths: readonly { readonly target: Target }[]): string {
   const names = paths.map(({ target }) => target.name).sort();
   return names.slice(0, MAX_NAMES).join(', ') + (names.length > MAX_NAMES ? ' and others' : '');
 }

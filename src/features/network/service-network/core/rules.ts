@@ -2,7 +2,8 @@ import type { TaskId } from '#model/ids.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { isInternal, isOnLan } from '#model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
-import { addressAt, contains, isIpv6, subnetAt, vipRange } from './addresses.ts';
+import { addressAt, contains, isIpv6, publicRelayAddress, SUBNET_MASK, subnetAt, vipRange } from './addresses.ts';
+import { addClientTunnel, type ClientsInput, clientSourceRules } from './client-addresses.ts';
 import { addressesOf, type Service } from './directory.ts';
 import { dockerNetworkId } from './docker-networks.ts';
 import { fixedAddressIndex } from './fixed-addresses.ts';
@@ -14,7 +15,7 @@ import { closingChains } from './closed-stacks.ts';
 
 // The nftables table of one cluster on one machine. README.md follows a packet through it.
 
-export interface RulesInput extends PortsInput {
+export interface RulesInput extends PortsInput, ClientsInput {
   /** Local addresses of tasks that are not in the facts: starting containers, and relays. */
   readonly starting: readonly { readonly taskId: TaskId; readonly address: string }[];
   /** On any machine. `network`: a `dockerNetworkId`. */
@@ -44,6 +45,7 @@ export function buildRules(input: RulesInput): Ruleset {
   addSubnets(ruleset, input.topology);
   addServices(ruleset, input);
   addPublishedPorts(ruleset, input);
+  addClientTunnel(ruleset, input);
   const addresses = addressesByService(input);
   addIsolation(ruleset, input, addresses);
   for (const [name, chain] of closingChains(input.topology, addresses)) ruleset.chains.set(name, chain);
@@ -67,7 +69,6 @@ function addressesByService({ services, starting }: RulesInput): ServiceAddresse
   ]);
 }
 
-const SUBNET_MASK = '255.255.255.0';
 const subnetKey = (range: string, index: number): string => addressAt(subnetAt(range, index), 0);
 
 /** Matches the traffic that this machine passes on between two others. Their own rules have checked it, and check it again. */
@@ -125,7 +126,7 @@ function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain
         `ip saddr ${subnet} ip daddr != ${range} ip daddr != 224.0.0.0/3 masquerade`,
         ...foreignTraffic(topology).flatMap((match) => [`ip saddr ${subnet} ${match} masquerade`, `${match} accept`]),
         `ip saddr . ip daddr @hairpins snat to ${gateway}`,
-        `ip saddr != ${range} ip daddr ${range} ip daddr != ${subnet} snat to ${gateway}`,
+        ...clientSourceRules(topology),
       ],
     },
   };
@@ -156,6 +157,7 @@ function filterChains(topology: Topology): Record<string, Chain> {
         `iifname ${bridge} ip saddr vmap @sources`,
         `iifname ${bridge} drop`,
         `ip saddr ${range} ${fromMachines} oifname ${bridge} accept`,
+        `iifname "${names.clients}" oifname ${bridge} accept`,
         'drop',
       ],
     },
@@ -163,7 +165,7 @@ function filterChains(topology: Topology): Record<string, Chain> {
       hook: 'type filter hook input priority -10',
       rules: [
         ...ifVxlan(`udp dport ${port} ip saddr != @machines drop`),
-        `ip saddr @internal ip daddr != ${gateway} goto refuse`,
+        `ip saddr @internal ip daddr != { ${gateway}, ${publicRelayAddress(range)} } goto refuse`,
         // Answers the other machines' probes before the host's firewall can drop them.
         `ip saddr ${range} ip daddr ${gateway} iifname != ${bridge} meta l4proto { tcp, udp } th dport ${PROBE_PORT} goto refuse`,
       ],

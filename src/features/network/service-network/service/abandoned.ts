@@ -5,6 +5,7 @@ import { argumentsOf, listProcesses } from '#adapters/process/proc-fs.ts';
 import type { Leftover } from '#services/feature-service.ts';
 import { namesFor } from '../core/links.ts';
 import { Bridge } from './bridge.ts';
+import { clientTunnelRemoval, removeClientTunnel } from './client-tunnel.ts';
 import { NftTable } from './firewall.ts';
 import { readDevices } from './host.ts';
 import { removeIptables } from './iptables.ts';
@@ -20,6 +21,7 @@ export async function removeAbandonedNetwork(clusterId: string): Promise<void> {
   if (!existsSync(`/sys/class/net/${names.bridge}`)) return;
   await new NftTable(names.table).remove();
   for (const { ifname } of tunnelsAmong(await readDevices(), names)) await run('ip', ['link', 'del', ifname]);
+  await removeClientTunnel(names);
   await removeIptables(names.table);
   await new Bridge(names.bridge).remove();
 }
@@ -31,6 +33,8 @@ export async function networkLeftovers(clusterId: string, dataDir: string): Prom
   const [devices, { floating }] = [await readDevices(), await loadView(dir)];
   const ip = (name: string, ...args: string[]): Leftover => ({ name, remove: () => run('ip', args) });
   const found = tunnelsAmong(devices, names).map(({ ifname }) => ip(`interface ${ifname}`, 'link', 'del', ifname));
+  if ((await clientTunnelRemoval(names)).length > 0)
+    found.push({ name: `interface ${names.clients} and its routing rules`, remove: () => removeClientTunnel(names) });
   for (const { ifname, addr_info } of devices) {
     if (ifname === names.bridge) found.push({ name: `interface ${ifname}` });
     for (const { local, prefixlen, dynamic } of addr_info)

@@ -2,6 +2,7 @@ import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { formatEndpoint } from '#model/endpoint.ts';
+import { isLocalClient } from '#model/ip-address.ts';
 import { isOnEveryMachine } from '#model/task-network.ts';
 import { createListenerSet, type Listener, listen } from '#services/listeners.ts';
 import { relay } from '#services/relay.ts';
@@ -14,7 +15,15 @@ import { relayUdp } from './udp-relay.ts';
 
 const MAX_RELAYED_CONNECTIONS = 1024;
 
-type IngressPort = Service['spec']['ports'][number] & { readonly vip: string; readonly task: string };
+type IngressPort = Service['spec']['ports'][number] & {
+  readonly vip: string;
+  readonly task: string;
+  readonly publicSource: string | undefined;
+};
+
+/** The address from which a client is relayed. Undefined: the gateway, which is private. */
+const sourceFor = ({ publicSource }: IngressPort, client: string | undefined): string | undefined =>
+  isLocalClient(client) ? undefined : publicSource;
 
 /** `8080/tcp`, or `127.0.0.1:8080/tcp`. */
 const keyOf = (port: IngressPort): string =>
@@ -55,10 +64,12 @@ export class IngressPorts {
     );
   }
 
-  /** Returns the ports that are reserved now. */
-  async sync(services: readonly Service[]): Promise<ReadonlySet<string>> {
+  /** Returns the ports that are reserved now. `publicSource`: the local address from which public clients are relayed. */
+  async sync(services: readonly Service[], publicSource?: string): Promise<ReadonlySet<string>> {
     const ports = services.flatMap(({ spec, vip }) =>
-      vip === undefined ? [] : spec.ports.filter(isOnEveryMachine).map((port) => ({ ...port, vip, task: spec.name })),
+      vip === undefined
+        ? []
+        : spec.ports.filter(isOnEveryMachine).map((port) => ({ ...port, vip, task: spec.name, publicSource })),
     );
     const bindings = await this.#sync([...new Map(ports.map((port) => [keyOf(port), port])).values()]);
     this.closed = bindings.flatMap(({ key, spec, error }) =>
@@ -83,7 +94,12 @@ export class IngressPorts {
     const sockets = [socket, hostIp === undefined ? await bindUdp(port, '::') : undefined].filter(
       (one) => one !== undefined,
     );
-    for (const one of sockets) relayUdp(one, () => ({ host: target.vip, port: target.container }));
+    for (const one of sockets)
+      relayUdp(
+        one,
+        () => ({ host: target.vip, port: target.container }),
+        (client) => sourceFor(target, client),
+      );
     return {
       port,
       update: (changed) => {
@@ -100,9 +116,10 @@ export class IngressPorts {
 async function relayTcp(initial: IngressPort): Promise<Listener<IngressPort>> {
   let target = initial;
   const options = { allowHalfOpen: true, noDelay: true };
-  const server = createServer(options, (client) =>
-    relay(client, connect({ ...options, host: target.vip, port: target.container })),
-  );
+  const server = createServer(options, (client) => {
+    const localAddress = sourceFor(target, client.remoteAddress);
+    relay(client, connect({ ...options, host: target.vip, port: target.container, localAddress }));
+  });
   return {
     port: await listen(server, { port: target.host, host: target.hostIp }, MAX_RELAYED_CONNECTIONS),
     update: (changed) => {

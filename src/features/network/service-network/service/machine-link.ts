@@ -25,6 +25,7 @@ import { forwardedBy, tunnelsFrom } from '../core/tunnels.ts';
 import { peerStats } from '../core/wireguard.ts';
 import { type CompleteConfig, type Endpoint, initialConfig, PATHS_VERSION } from '../model.ts';
 import { Bridge } from './bridge.ts';
+import { removeClientTunnel, syncClientTunnel } from './client-tunnel.ts';
 import { hostAddresses, lanAddresses, readDevices, readRoutes } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { type IptablesState, readIptables, removeIptables, syncIptables } from './iptables.ts';
@@ -46,6 +47,8 @@ export class MachineLink {
   problems: readonly string[] = [];
   /** The last attempt failed for a passing reason, such as an election. */
   isDelayed = false;
+  /** Why the client tunnel could not be set up. The service network works without it. */
+  clientTunnelError: string | undefined;
   readonly #ctx: FeatureContext;
   readonly #dir: string;
   readonly #seed: number;
@@ -128,6 +131,7 @@ export class MachineLink {
   /** The kernel drops our routes together with their source address, the gateway. */
   async remove(): Promise<void> {
     for (const { ifname } of tunnelsAmong(await readDevices(), this.names)) await run('ip', ['link', 'del', ifname]);
+    await removeClientTunnel(this.names);
     await removeIptables(this.names.table);
     await this.bridge.remove();
   }
@@ -184,6 +188,7 @@ export class MachineLink {
         );
       await enableOwnForwarding(topology).catch(report);
       await batch('ip', routeCommands(topology, needsBridge ? [] : routes)).catch(report);
+      this.clientTunnelError = await syncClientTunnel(topology).then(() => undefined, messageOf);
       this.#applied = signature;
     }
     this.#lanDevices = [...new Set(lanAddresses(devices).map(({ device }) => device))];

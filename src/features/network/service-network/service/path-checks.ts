@@ -68,7 +68,8 @@ export function forwardingCheck(
   };
 }
 
-function targetsOf({ driver: { peer } }: FeatureContext, topology: Topology): Target[] {
+/** The other living machines on the service network. */
+export function targetsOf({ driver: { peer } }: FeatureContext, topology: Topology): Target[] {
   const state = peer.state();
   // An earlier release lacks the rule that answers.
   if (!clusterSupports(state, FAULTS_VERSION)) return [];

@@ -39,7 +39,7 @@ const overUdp = (host: string, port: number, bytes: number, timeoutMs: number): 
     return () => socket.close();
   });
 
-const overTcp = (host: string, port: number): Promise<Outcome> =>
+export const overTcp = (host: string, port: number): Promise<Outcome> =>
   exchange(TIMEOUT_MS, (done) => {
     const socket = connect({ host, port }, () => done()).on('error', done);
     return () => socket.destroy();

@@ -11,7 +11,7 @@ import { isOnEveryMachine, networkMode } from '#model/task-network.ts';
 import type { MachineCheck } from '#ports/machine-check.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { CONTAINERS_PER_MACHINE, contains } from '../core/addresses.ts';
+import { CONTAINERS_PER_MACHINE, contains, publicRelayAddress } from '../core/addresses.ts';
 import { addressesOf, type Service, type ServiceReplica, serviceDirectory } from '../core/directory.ts';
 import { dockerContainers } from '../core/docker-networks.ts';
 import { hostnamesOf } from '../core/hostnames.ts';
@@ -25,6 +25,7 @@ import type { ClosedPort } from '../schemas.ts';
 import { networkChecks } from './checks.ts';
 import { coalesce } from '#driver/coalesce.ts';
 import { forgetUntranslatedUdp, rebalanceUdp, resetConnections } from './connections.ts';
+import { ClientRouting } from './client-routing.ts';
 import { ContainerAddresses } from './container-addresses.ts';
 import { DnsRedirect } from './dns-redirect.ts';
 import { DockerNetworks } from './docker-networks.ts';
@@ -67,6 +68,7 @@ export class Reconciler {
   readonly #table: NftTable;
   readonly #floating: FloatingAddresses;
   readonly #paths = new Paths();
+  readonly #clients: ClientRouting;
   readonly #ingress = new IngressPorts();
   readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
   readonly #engineResolver: EngineResolver;
@@ -101,7 +103,14 @@ export class Reconciler {
         this.#allocate(subnet, [...((await this.#link.bridge.inspect())?.containers.keys() ?? [])]),
       onChange: () => this.#changed(),
     });
+    this.#clients = new ClientRouting(ctx, {
+      topology,
+      tunnelError: () => this.#link.clientTunnelError,
+      repair: () => this.#repairLink(),
+      onChange: () => this.#changed(),
+    });
     this.checks = [
+      this.#clients.check,
       ...this.#localChecks(),
       ...pathChecks(ctx, this.#paths, topology),
       forwardingCheck(topology, () => this.#table.probeCounts()),
@@ -260,15 +269,17 @@ export class Reconciler {
       topology: () => (this.#hasAppliedRules && !this.#isStopped ? this.#topology() : undefined),
       hasTable: () => this.#table.isPresent(),
       readIptables: () => this.#link.readIptables(),
-      repairLink: () => {
-        this.#link.invalidate();
-        return this.#syncLink();
-      },
+      repairLink: () => this.#repairLink(),
       repairTable: () => {
         this.#shouldVerify = true;
         return this.#syncRules();
       },
     });
+  }
+
+  #repairLink(): Promise<void> {
+    this.#link.invalidate();
+    return this.#syncLink();
   }
 
   /** Without its chains, Docker refuses a container that has host ports. Our rules serve a floating address without them. */
@@ -355,7 +366,7 @@ export class Reconciler {
       await bridge.enableHairpins();
     if (this.#shouldVerify) await this.#table.verify();
     this.#shouldVerify = false;
-    const ingress = await this.#ingress.sync(services);
+    const ingress = await this.#ingress.sync(services, publicRelayAddress(topology.range));
     const floating = this.#floating.claimed();
     const redirectsDns = await this.#dnsRedirect.isDue(topology.gateway);
     const starting = [...this.#addresses.reserved(), ...this.#dockerNetworks.taskAddresses()];
@@ -370,6 +381,7 @@ export class Reconciler {
       stillInternal: this.#ofRemovedTasks('internal'),
       stillIsolated: this.#ofRemovedTasks('isolated'),
       redirectsDns,
+      clientPaths: this.#clients.paths(topology, services),
     });
     this.#sets = rules.sets;
     await this.#table.apply(rules);

@@ -8,7 +8,11 @@ const IDLE_MS = 30_000;
  * Passes the datagrams that `server` gets from loopback or over IPv6 on to `target`, and the replies back. The kernel cannot redirect those, and
  * a machine may use its own published DNS server. At the limit, the least recently used flow ends.
  */
-export function relayUdp(server: Socket, target: () => Endpoint): void {
+export function relayUdp(
+  server: Socket,
+  target: () => Endpoint,
+  sourceFor: (client: string) => string | undefined,
+): void {
   const flows = new Map<string, { readonly socket: Socket; readonly timer: NodeJS.Timeout }>();
   const end = (key: string): void => {
     const flow = flows.get(key);
@@ -21,6 +25,7 @@ export function relayUdp(server: Socket, target: () => Endpoint): void {
     if (oldest !== undefined && flows.size >= MAX_FLOWS) end(oldest);
     const timer = setTimeout(() => end(key), IDLE_MS).unref();
     const socket = createSocket('udp4').on('error', () => {});
+    socket.bind({ address: sourceFor(client.address) });
     socket.on('message', (reply, from) => {
       const { host, port } = target();
       if (from.address !== host || from.port !== port) return;
