@@ -106,7 +106,9 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const offsite = createOffsiteService(ctx, blobs);
   const copyData = createCopyDataService(ctx, blobs, offsite.reader);
   const withDataRoot = (replica: DesiredReplica) => withCopyRoot(ctx.dataDir, replication.withActiveRoot(replica));
-  const copies = createStackCopyService(ctx, { blobs, offsite: offsite.reader, machine: copyData });
+  const apiAccess = createApiAccessService(ctx, STACK_LOOKUPS, publishedPageOf(ctx));
+  const { linkToApp } = apiAccess;
+  const copies = createStackCopyService(ctx, { blobs, offsite: offsite.reader, machine: copyData, linkToApp });
   const projectVolumes = createProjectVolumeService(
     ctx,
     blobs,
@@ -128,7 +130,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     // First, so that the allow-list applies to what the user asked for, and not to what other hooks add.
     outages.timed('mount', hostAccess, ({ binds, shares }) => (binds ?? shares) !== undefined),
     ctx.fast,
-    createApiAccessService(ctx, STACK_LOOKUPS, publishedPageOf(ctx)),
+    apiAccess,
     createDiskSpaceService(ctx, { blobs, copies: () => localCopies(ctx.dataDir) }),
     telemetry,
     logs,

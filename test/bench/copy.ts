@@ -128,7 +128,7 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
       await meter.count(START, async () => {
         const [port] = (JSON.parse(await taskOrg('try', 'photos', '--format', 'json')) as CopyView).ports;
         const url = `http://${port?.address}:${port?.host}/${photo}`;
-        const served = await lab.run(CLIENT_HOST, ['sh', '-c', FETCH_CHECKSUM, url]);
+        const served = await lab.run(1, ['sh', '-c', FETCH_CHECKSUM, url]);
         if (!served.startsWith(checksum)) throw new Error(`the copy did not serve the photo at ${url}: ${served}`);
       });
       meter.record(STORED, 'MB', Math.max(0, (await meter.storedBytes()) - storedBefore) / MB);

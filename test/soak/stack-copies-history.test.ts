@@ -73,7 +73,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
       const port = copy.ports.find(({ service }) => service === 'app');
       const services = await taskOrg('compose', '-p', copy.name, 'ps', '--services');
       const seen = {
-        version: await get(`${port?.address}:${port?.host}/version`),
+        version: await lab.run(1, ['busybox', 'wget', '-Yoff', '-qO-', `${port?.address}:${port?.host}/version`]),
         files: await inside(copy.name, 'app', 'echo "$WORD, $(busybox cat /run/secrets/key), $(busybox cat /motd)"'),
         rows: await inside(
           copy.name,

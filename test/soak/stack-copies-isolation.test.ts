@@ -336,7 +336,11 @@ describe.skipIf(lacks('soak', 'lab', 'postgres', 'caddy', ...FUSE_SHARE, ...PROG
         expect(await arrived(`visitor${host}`)).toEqual([tag]);
 
         const { host: port } = copy.ports.find(({ service }) => service === 'web') ?? expect.unreachable('no port');
-        await fromOutside(`http://${lab.address(host)}:${port}/w-visitor${host}-copy-port`);
+        for (const one of HOSTS) await fromOutside(`http://${lab.address(one)}:${port}/w-visitor${host}-copy-lan`);
+        const fromLoopback = (one: number, route: string) =>
+          lab.exec(one, ['curl', '-s', '--noproxy', '*', `http://127.0.0.1:${port}/w-visitor${host}-copy-${route}`]);
+        await fromLoopback(2, 'othermachine');
+        await fromLoopback(1, 'port');
         const seen = await inTask(`${copy.name}-web`, 'cat /tmp/requests');
         expect(tagsIn(seen, `visitor${host}`)).toEqual([`w-visitor${host}-copy-port`]);
       });

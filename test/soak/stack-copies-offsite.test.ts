@@ -158,7 +158,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
         const port = ports.find(({ service }) => service === 'app');
         expect({
           notes,
-          version: await get(`${port?.address}:${port?.host}/version`),
+          version: await lab.run(1, ['busybox', 'wget', '-Yoff', '-qO-', `${port?.address}:${port?.host}/version`]),
           files: await inside(name, 'app', 'echo "$WORD, $(busybox cat /run/secrets/key), $(busybox cat /motd)"'),
           rows: await inside(
             name,

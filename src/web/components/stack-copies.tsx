@@ -1,13 +1,14 @@
 import type { CheckResult } from '#features/applications/stack-copies/model.ts';
-import type { ChecksView, CopyView } from '#features/applications/stack-copies/schemas.ts';
+import type { ChecksView, CopyLink, CopyView } from '#features/applications/stack-copies/schemas.ts';
 import { parseAgeOrDate } from '#model/dates.ts';
 import { parseDurationMs } from '#model/human-units.ts';
+import { formatEndpoint } from '#model/endpoint.ts';
+import { schemeAt } from '#model/web-ports.ts';
 import { ago, dateTime, duration, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useList, useQuery } from '../state/query.ts';
 import { navigate } from '../state/router.ts';
-import { useAddresses } from './addresses.tsx';
 import { Action, Field, textOf } from './forms.tsx';
 import { Card, ErrorNotice, Facts, Link, Loaded, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
@@ -46,24 +47,28 @@ const EndCopy = ({ name, onEnded }: { name: string; onEnded?: () => void }) => (
   </Action>
 );
 
-function Ports({ copy: { name, ports } }: { copy: CopyView }) {
-  const addresses = useAddresses(20);
-  const tasks = useCluster().tasks.filter((task) => task.stack === name && task.endpoints?.length);
-  const forwards = ports.filter(({ isLocal }) => isLocal).map(({ host }) => `-L ${host}:127.0.0.1:${host}`);
+function Ports({ copy: { name, ports, startedOn } }: { copy: CopyView }) {
+  const open = async (service: string, port: number): Promise<void> => {
+    const { url } = await call<CopyLink>('POST', v1`/copies/${name}/links`, { service, port });
+    window.open(url, '_blank', 'noopener,noreferrer');
+  };
   if (ports.length === 0) return <>{NONE}</>;
   return (
     <>
-      {tasks.map((task) => (
-        <div key={task.id}>
-          <small>{task.name.replace(`${name}-`, '')}</small> {addresses(task)}
+      {ports.map(({ service, container, address, host }) => (
+        <div key={host}>
+          {schemeAt(container) && (
+            <Action
+              label={`Open ${service}:${container}`}
+              done="It opens in a new tab"
+              run={() => open(service, container)}
+            />
+          )}{' '}
+          <small>
+            {service}:{container} at {formatEndpoint({ host: address, port: host })} on {startedOn?.name}
+          </small>
         </div>
       ))}
-      {forwards.length > 0 && (
-        <small>
-          Ports at 127.0.0.1 answer only on the cluster's machines. From another computer, first run{' '}
-          <code>ssh {forwards.join(' ')} MACHINE</code>
-        </small>
-      )}
     </>
   );
 }

@@ -1,9 +1,11 @@
+import { isIPv4 } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { formatTime } from '#model/dates.ts';
 import { formatEndpoint } from '#model/endpoint.ts';
-import { hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { type FieldIssue, hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { readPorts } from '#model/task-document-ports.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
 import { schemeAt } from '#model/web-ports.ts';
@@ -43,11 +45,9 @@ interface Options extends ScheduleOptions {
 const stackPath = (stack: string, rest: string): string => `/v1/stacks/${encodeURIComponent(stack)}/${rest}`;
 const copyPath = (name: string): string => `/v1/copies/${encodeURIComponent(name)}`;
 
-function urlOf({ address, host, container, isLocal }: CopyView['ports'][number]): string {
-  const [scheme, endpoint] = [
-    schemeAt(container),
-    formatEndpoint({ host: isLocal ? '127.0.0.1' : address, port: host }),
-  ];
+function urlOf({ address, host, container }: CopyView['ports'][number]): string {
+  const scheme = schemeAt(container);
+  const endpoint = formatEndpoint({ host: address, port: host });
   return scheme === undefined ? endpoint : `${scheme}://${endpoint}`;
 }
 
@@ -100,12 +100,18 @@ async function choiceOf({ at, backup, offsite, from, on }: Options): Promise<Dat
   };
 }
 
-function printCopy({ name, stack, node, state, problem, ports, expiresAt }: CopyView): void {
+function printCopy({ name, stack, node, state, problem, ports, startedOn, expiresAt }: CopyView): void {
   const how = state === 'healthy' ? 'runs' : state === 'failed' ? 'has failed' : 'is starting';
   print(escapeLine(`${name}, a copy of stack ${stack}, ${how} on ${node}${problem && ` (${problem})`}`));
-  for (const port of ports)
-    print(
-      `  ${port.service}:${port.container}  ${urlOf(port)}${port.isLocal ? '  (only on the machines themselves)' : ''}`,
+  for (const port of ports) print(`  ${port.service}:${port.container}  ${urlOf(port)}`);
+  const forwards = ports.flatMap(({ isLocal, address, host }) =>
+    isLocal ? `-L ${host}:${formatEndpoint({ host: address, port: host })}` : [],
+  );
+  if (startedOn?.address && forwards.length > 0)
+    note(
+      escapeLine(
+        `From any computer but ${startedOn.name}, open it in the web page, or first run: ssh ${forwards.join(' ')} ${startedOn.address}`,
+      ),
     );
   if (ports.length === 0) note('It has no port. To open one, start a copy with -p SERVICE:PORT.');
   note(`To look inside: task-org compose -p ${name} logs, exec or cp`);
@@ -228,10 +234,21 @@ async function run(client: ApiClient, given: string | undefined, options: Option
 }
 
 function addPort(text: string, before: NonNullable<Options['publish']> = []): Options['publish'] {
-  const [, service, port] = /^([^:]+):(\d{1,5})$/.exec(text) ?? [];
-  if (service === undefined)
-    throw new InvalidArgumentError("expected SERVICE:PORT, with the port of the service's container");
-  return [...before, { service, port: Number(port) }];
+  const [, service, mapping = ''] = /^([^:[]+):(.+)$/.exec(text) ?? [];
+  const issues: FieldIssue[] = [];
+  const ports = readPorts([mapping], 'docker', issues);
+  if (service === undefined || isIPv4(service) || ports.some(({ protocol }) => protocol !== 'tcp'))
+    throw new InvalidArgumentError('expected a service and a TCP port, such as web:3000 or web:0.0.0.0:8080:3000');
+  if (issues[0] !== undefined) throw new InvalidArgumentError(issues[0].message);
+  return [
+    ...before,
+    ...ports.map(({ container, host, hostIp }) => ({
+      service,
+      port: container,
+      ...(host !== 0 && { host }),
+      ...(hostIp && { hostIp }),
+    })),
+  ];
 }
 
 export function tryCommand(program: Command): void {
@@ -259,7 +276,7 @@ export function tryCommand(program: Command): void {
     .addOption(
       option(
         '-p, --publish <service:port>',
-        "also open this port of a service's container",
+        'also open this port, as SERVICE:[[ADDRESS:][HOST_PORT]:]PORT (default address: 127.0.0.1)',
         'check',
         'schedule',
       ).argParser(addPort),

@@ -42,6 +42,22 @@ export type CopySnapshot = Static<typeof CopySnapshot>;
 const CopyPart = Closed({ snapshot: Whole(), from: Str(128), task: StackName, to: Str(128) });
 export type CopyPart = Static<typeof CopyPart>;
 
+/** The records version that has `startedOn` and `ports` in a copy. */
+export const COPY_PORTS_VERSION = 15;
+
+export const PortNumber = Type.Integer({ minimum: 1, maximum: 65_535 });
+const CopyPort = Closed({
+  /** The copy's task that has the network of `service`. */
+  task: StackName,
+  service: Str(63),
+  container: PortNumber,
+  hostIp: Str(45),
+  host: PortNumber,
+  /** The real service has a reverse proxy in front of this port. */
+  isProxied: Type.Boolean(),
+});
+export type CopyPort = Static<typeof CopyPort>;
+
 export const StackCopy = Closed({
   /** The copy's own stack name. */
   name: StackName,
@@ -59,6 +75,9 @@ export const StackCopy = Closed({
   snapshots: Type.Array(CopySnapshot, { maxItems: COPY_LIMITS.snapshots }),
   parts: Type.Array(CopyPart, { maxItems: COPY_LIMITS.parts }),
   notes: CopyNotes,
+  /** The only machine that listens on its `ports`. */
+  startedOn: Type.Optional(NodeIdSchema),
+  ports: Type.Optional(Type.Array(CopyPort, { maxItems: COPY_LIMITS.ports })),
 });
 export type StackCopy = Static<typeof StackCopy>;
 

@@ -1,12 +1,24 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/record-schemas.ts';
-import { COPY_LIMITS, CheckRequest, CheckResult, CheckSchedule, type FailureLog, Purpose } from './model.ts';
+import {
+  COPY_LIMITS,
+  CheckRequest,
+  CheckResult,
+  CheckSchedule,
+  type FailureLog,
+  PortNumber as Port,
+  Purpose,
+} from './model.ts';
 
 // The bodies and answers of the routes in service/routes.ts.
 
 const Time = Type.Number({ description: 'epoch ms' });
-const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 const optionalTimeout = Type.Partial(Type.Pick(CheckRequest, ['waitTimeoutMs'])).properties;
+
+/** `POST /copies/:name/links`. `port` is the container's. */
+export const ServicePort = Closed({ service: Type.String({ maxLength: 63 }), port: Port });
+export const CopyLink = Type.Object({ url: Type.String({ description: 'works once, within 5 minutes' }) });
+export type CopyLink = Static<typeof CopyLink>;
 
 /** `POST /stacks/:name/copies`, which answers with a `CopyView` once the copy is recorded. */
 export const CopyRequest = Closed({
@@ -15,10 +27,21 @@ export const CopyRequest = Closed({
     Type.Integer({ minimum: 1000, maximum: COPY_LIMITS.lifetimeMs, description: 'it ends after this time' }),
   ),
   publish: Type.Optional(
-    Type.Array(Closed({ service: Type.String({ maxLength: 63 }), port: Port }), {
-      maxItems: COPY_LIMITS.ports,
-      description: 'further ports of its containers to open',
-    }),
+    Type.Array(
+      Closed({
+        ...ServicePort.properties,
+        host: Type.Optional(Port),
+        hostIp: Type.Optional(
+          Type.Union([Type.String({ format: 'ipv4' }), Type.String({ format: 'ipv6', maxLength: 45 })], {
+            description: "of this peer's machine; the default is 127.0.0.1",
+          }),
+        ),
+      }),
+      {
+        maxItems: COPY_LIMITS.ports,
+        description: 'further ports of its containers to open',
+      },
+    ),
   ),
 });
 export type CopyRequest = Static<typeof CopyRequest>;
@@ -29,6 +52,12 @@ export const CopyView = Type.Object({
   stack: Type.String({ description: 'the real stack' }),
   purpose: Purpose,
   node: Type.String({ description: "its machine's name" }),
+  startedOn: Type.Optional(
+    Type.Object(
+      { name: Type.String(), address: Type.String() },
+      { description: 'the only machine that has its ports' },
+    ),
+  ),
   state: Type.Enum(['starting', 'healthy', 'failed']),
   problem: Type.String({ description: 'what it waits for, or what has failed' }),
   createdAt: Time,
@@ -41,8 +70,8 @@ export const CopyView = Type.Object({
       service: Type.String(),
       container: Port,
       host: Port,
-      address: Type.String({ description: "its machine's address. Every other machine has the port too" }),
-      isLocal: Type.Boolean({ description: 'it answers only at 127.0.0.1 of each machine' }),
+      address: Type.String({ description: 'at which it answers on the machine where the copy was started' }),
+      isLocal: Type.Boolean({ description: 'the address is a loopback address' }),
     }),
   ),
   notes: Type.Array(Type.String(), { description: 'how it differs from the real stack' }),

@@ -5,6 +5,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { finishCheck } from './core/checks.ts';
 import { type PendingCheck, pendingChecks } from './model.ts';
 import type { CopyContext } from './service/context.ts';
+import { createRelays } from './service/relays.ts';
 import { stackCopyRoutes } from './service/routes.ts';
 import { copyViews } from './views.ts';
 
@@ -21,6 +22,7 @@ export interface StackCopyService extends FeatureService {
 export function createStackCopyService(ctx: FeatureContext, deps: Omit<CopyContext, 'api'>): StackCopyService {
   const { peer } = ctx.driver;
   const started = Promise.withResolvers<CopyContext>();
+  const relays = createRelays(() => peer.state(), peer.self, ctx.log);
   /** Checks take turns, so that stacks with the same schedule are not all started at once. */
   let running: { readonly stack: string; readonly id: number; readonly stop: AbortController } | undefined;
   let timer: NodeJS.Timeout | undefined;
@@ -57,13 +59,19 @@ export function createStackCopyService(ctx: FeatureContext, deps: Omit<CopyConte
     tryUpdate: async (trial) => await (await import('./service/trial.ts')).tryUpdate(await started.promise, trial),
     start: (api) => {
       started.resolve({ ...deps, api });
-      ctx.notices.subscribe(({ type }) => type === 'records-changed' && timer === undefined && follow(api));
+      ctx.notices.subscribe(({ type }) => {
+        if (type !== 'records-changed' || isStopped) return;
+        void relays.sync();
+        if (timer === undefined) follow(api);
+      });
+      void relays.sync();
       follow(api);
     },
-    stop: () => {
+    stop: async () => {
       isStopped = true;
       clearTimeout(timer);
       running?.stop.abort();
+      await relays.close();
     },
   };
 }

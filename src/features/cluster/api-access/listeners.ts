@@ -1,8 +1,8 @@
 import { X509Certificate } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
-import { createServer, type RequestListener, type Server } from 'node:http';
+import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http';
 import { Server as TlsServer } from 'node:https';
-import { type AddressInfo, isIP } from 'node:net';
+import { type AddressInfo, isIP, type Socket } from 'node:net';
 import { hostname, networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
@@ -10,6 +10,8 @@ import { isServiceInterface } from '#adapters/libp2p/listen-addresses.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { listen } from '#services/listeners.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { type AppSites, isSiteRequest, type PageAccess } from './app-sites.ts';
+import { proxyConnections } from './client-address.ts';
 import { ACCESS_LIMITS, PAGE_PORT, type PageHosts, pageUrls } from './model.ts';
 import { createPageListeners } from './page-listeners.ts';
 
@@ -27,8 +29,13 @@ const SERVER_OPTIONS = {
 
 type Context = Pick<FeatureContext, 'settings' | 'dataDir' | 'clusterId' | 'dataKeys' | 'log' | 'onHostChanged'>;
 
-/** `proxyDirectory` is shared with this machine's proxy. */
-export type PublishedPage = () => PageHosts & { readonly proxyDirectory?: string };
+type KeyPair = { readonly cert: string; readonly key: string };
+
+/** `proxyDirectory` is shared with this machine's proxy, which serves `domain` with `domainCertificate`. */
+export type PublishedPage = () => PageHosts & {
+  readonly proxyDirectory?: string;
+  domainCertificate?(): KeyPair | undefined;
+};
 
 function parseAddress(text: string): { host: string; port: number } {
   const [, host = text, port = TLS_PORT] = /^\[(.+)\](?::(\d+))?$/.exec(text) ?? /^([^:]+):(\d+)$/.exec(text) ?? [];
@@ -47,11 +54,12 @@ const lanAddresses = (): string[] =>
 export class Listeners {
   readonly #ctx: Context;
   readonly #names: readonly string[];
-  readonly #plain = createServer(SERVER_OPTIONS);
+  readonly #plain = createServer({ ...SERVER_OPTIONS, shouldUpgradeCallback: isSiteRequest });
   readonly #secure: readonly { host: string; port: number; server: TlsServer }[];
   readonly #published: PublishedPage;
   #page: ReturnType<typeof createPageListeners> | undefined;
   #certificate: X509Certificate | undefined;
+  #pair: KeyPair | undefined;
   #issuedFor = '';
   #timer: NodeJS.Timeout | undefined;
   #refreshing = Promise.resolve();
@@ -71,11 +79,14 @@ export class Listeners {
     }));
   }
 
-  async start(handler: RequestListener): Promise<void> {
+  async start(handler: RequestListener, sites?: AppSites): Promise<void> {
     const { settings, log } = this.#ctx;
     if (!settings.api.enabled) return;
+    const route: RequestListener = (request, response) =>
+      sites && isSiteRequest(request) ? sites.onRequest(request, response) : handler(request, response);
     for (const server of this.#servers())
-      server.on('request', handler).on('error', (error) => log.debug({ error: String(error) }, 'API listener error'));
+      server.on('request', route).on('error', (error) => log.debug({ error: String(error) }, 'API listener error'));
+    if (sites) this.#plain.on('upgrade', (request, client, head) => sites.onUpgrade(request, client as Socket, head));
     await this.#refresh();
     log.info({ urls: this.urls() }, 'network API started');
     this.#timer = setInterval(() => this.refresh(), REFRESH_MS).unref();
@@ -104,6 +115,22 @@ export class Listeners {
     return (
       isIP(name.replace(/^\[|\]$/g, '')) !== 0 || this.#names.includes(name) || !!this.#certificate?.checkHost(name)
     );
+  }
+
+  /** With the page's own certificate where this peer has it, since the browser has accepted that one. */
+  async accessOf({ headers: { host = '', origin }, socket }: IncomingMessage): Promise<PageAccess> {
+    const { hostname: name } = new URL(`http://${host}`);
+    const { address, domainCertificate } = this.#published();
+    const { serverCertificate, sharedCertificate } = await import('./certificates.ts');
+    if ('encrypted' in socket) {
+      const isPublished = address !== undefined && socket.localPort === PAGE_PORT;
+      const pair = isPublished ? await sharedCertificate(this.#ctx, address) : this.#pair;
+      if (pair && socket.localAddress) return { host, tls: { ...pair, address: socket.localAddress } };
+    }
+    const isProxied = proxyConnections.has(socket);
+    if (!isProxied && origin !== `https://${host}` && /^(127\.[\d.]+|\[::1\]|localhost)$/.test(name)) return { host };
+    const pair = isProxied ? domainCertificate?.() : undefined;
+    return { host, tls: pair ?? (await serverCertificate(this.#ctx, [name.replace(/^\[|\]$/g, '')])) };
   }
 
   /** The loopback URL comes first. */
@@ -175,9 +202,10 @@ export class Listeners {
     this.#issuedFor = wanted;
   }
 
-  #use(pair: { cert: string; key: string }): void {
+  #use(pair: KeyPair): void {
     // Throws on a mismatch, which leaves the previous pair in use.
     createSecureContext(pair);
+    this.#pair = pair;
     this.#certificate = new X509Certificate(pair.cert);
     for (const { server } of this.#secure) server.setSecureContext(pair);
   }

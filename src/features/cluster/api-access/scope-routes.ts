@@ -200,6 +200,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/copies': ownItems('stack'),
   'GET /v1/copies/:name': { check: copyInPath },
   'DELETE /v1/copies/:name': { check: copyInPath },
+  'POST /v1/copies/:name/links': CHANGE_STACK,
   'POST /v1/stacks/:name/copies': { check: copyStack },
   'GET /v1/stacks/:name/checks': READ_STACK,
   'GET /v1/stacks/:name/checks/logs': READ_STACK,

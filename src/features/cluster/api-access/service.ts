@@ -1,13 +1,17 @@
 import type { RequestListener } from 'node:http';
+import type { FastifyRequest } from 'fastify';
 import { keyRotations } from '#core/state/key-rotations.ts';
 import { encodeCbor } from '#model/cbor.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import type { App } from './app-proxy.ts';
+import { AppSites } from './app-sites.ts';
 import { AuditLog } from './audit.ts';
 import { Credentials } from './credentials.ts';
 import { DownloadLinks } from './download-links.ts';
 import { METHOD_ENDPOINTS } from './endpoints.ts';
-import { installGuard } from './guard.ts';
+import { installGuard, principalOf } from './guard.ts';
 import { Listeners, type PublishedPage } from './listeners.ts';
 import { METHOD_REDEEM, qrCodeRoute } from './qr-codes.ts';
 import { downloadLinkRoute, infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
@@ -25,19 +29,32 @@ export { webhookRoutes } from './webhooks.ts';
 
 export const loadClusterCa = () => import('./certificates.ts');
 
+/** A URL at which the caller's browser opens the application, for as long as it is signed in. It may listen on one of `ports`. */
+export type LinkToApp = (request: FastifyRequest, app: App, ports: Iterable<number>) => Promise<string>;
+
 export function createApiAccessService(
   ctx: FeatureContext,
   lookups: StackLookups,
   page: PublishedPage,
-): FeatureService {
+): FeatureService & { readonly linkToApp: LinkToApp } {
   const credentials = new Credentials(ctx);
   const links = new DownloadLinks(ctx, credentials);
   const audit = new AuditLog(ctx);
   const listeners = new Listeners(ctx, page);
+  const sites = new AppSites(
+    (id) => credentials.active(id) !== undefined,
+    () => ctx.clock.mono(),
+  );
   const scopeOf = (stacks: readonly string[]): Scope => ({ stacks, state: ctx.driver.peer.state(), lookups });
   const ownName = (): string => nodeName(ctx.driver.peer, ctx.driver.peer.self);
   let handler: RequestListener;
   return {
+    linkToApp: async (request, app, ports) => {
+      const { id } = principalOf(request);
+      if (id === undefined)
+        throw new TaskOrgError('refused', 'a link needs a session or a token, and the socket has none');
+      return await sites.link(id, app, await listeners.accessOf(request.raw), ports);
+    },
     rootRoutes: (app) => {
       handler = installGuard(app, {
         credentials,
@@ -47,7 +64,7 @@ export function createApiAccessService(
         scopeOf,
         ownName,
       });
-      app.addHook('preClose', () => listeners.stop());
+      app.addHook('preClose', async () => void (await Promise.all([sites.stop(), listeners.stop()])));
       swaggerUiRoutes(app);
     },
     routes: (app, api) => {
@@ -63,7 +80,7 @@ export function createApiAccessService(
     },
     onApiReady: async () => {
       let published = listeners.publishedUrls().join();
-      await listeners.start(handler);
+      await listeners.start(handler, sites);
       ctx.notices.subscribe((notice) => {
         if (notice.type !== 'records-changed') return;
         const before = published;

@@ -6,9 +6,11 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import type { Service } from '#features/network/service-network/core.ts';
+import { privateKeyOf } from './certificates/keys.ts';
 import type { DnsProvider } from './certificates/provider.ts';
 import { certificateRoutes } from './certificates/routes.ts';
 import { startIssuer } from './certificates/service.ts';
+import { certificateFor } from './core/certificates.ts';
 import { hookEnvironment } from './core/hook.ts';
 import {
   CONTROL_SOURCE,
@@ -38,9 +40,15 @@ interface Dependencies {
 }
 
 /** For the API's listeners. */
-export function publishedPageOf({ driver, dataDir }: FeatureContext) {
+export function publishedPageOf(ctx: FeatureContext) {
+  const { driver, dataDir, clock } = ctx;
   const proxyDirectory = join(dataDir, CONTROL_SOURCE);
-  return () => ({ ...pageHosts(driver.peer.state()), proxyDirectory });
+  function domainCertificate() {
+    const { domain } = pageHosts(driver.peer.state());
+    const found = domain === undefined ? undefined : certificateFor(driver.peer.state(), domain, clock.wall());
+    return found && { cert: found.chain, key: privateKeyOf(ctx.dataKeys, found) };
+  }
+  return () => ({ ...pageHosts(driver.peer.state()), proxyDirectory, domainCertificate });
 }
 
 /** Serves tasks over HTTPS, through a Caddy on every machine. See README.md. */

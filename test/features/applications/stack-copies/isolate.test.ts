@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type Isolation, isolate, nameInCopy } from '#features/applications/stack-copies/core/isolate.ts';
 import { mapParts } from '#features/applications/stack-copies/core/parts.ts';
-import { wantedPorts } from '#features/applications/stack-copies/core/ports.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { requiredGrants, writtenHostPaths } from '#model/host-access.ts';
 import { nodeId } from '#model/ids.ts';
@@ -200,32 +199,4 @@ describe('the data of a copy', () => {
 
   it('names a task that should have a backup and has none', () =>
     expect(mapParts(ISOLATION, [db], []).missing).toEqual(['shop-db']));
-});
-
-describe('the ports of a copy', () => {
-  const port = (container: number, fields = {}) => ({ container, host: container, protocol: 'tcp', ...fields });
-
-  it.each([
-    ['a published port', { ports: [port(80), port(53, { protocol: 'udp' })] }, [[80, false]]],
-    ['a port of one address', { ports: [port(5432, { hostIp: '127.0.0.1' })] }, [[5432, true]]],
-    ['a domain', { domains: [{ name: 'a.test', port: 3000 }] }, [[3000, false]]],
-    [
-      'a domain that may ask for a password',
-      { domains: [{ name: 'a.test', port: 3000, directives: 'x' }] },
-      [[3000, true]],
-    ],
-    ["Traefik's label", { labels: { 'traefik.http.services.a.loadbalancer.server.port': '81' } }, [[81, true]]],
-    ["Caddy's label", { labels: { 'caddy.reverse_proxy': '{{upstreams 82}}' } }, [[82, true]]],
-    ['a label that is no port', { labels: { 'traefik.http.services.a.loadbalancer.server.port': 'x' } }, []],
-    ['a port that is only exposed', { expose: ['6379'] }, []],
-  ])('are no more public than %s', (_, fields, expected) =>
-    expect(wantedPorts(service('app', fields), []).map(({ container, isLocal }) => [container, isLocal])).toEqual(
-      expected,
-    ),
-  );
-
-  it('include those that are asked for, on every address', () =>
-    expect(wantedPorts(service('db', { ports: [port(5432, { hostIp: '127.0.0.1' })] }), [5432])).toEqual([
-      { container: 5432, isLocal: false },
-    ]));
 });

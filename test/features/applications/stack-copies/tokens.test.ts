@@ -51,7 +51,7 @@ const EXEC = 'POST /v1/tasks/:task/exec';
 const BEGIN = 'POST /v1/stacks/:name/copies';
 const OF_COPY = [
   ...[EXEC, 'GET /v1/copies/:name', 'DELETE /v1/copies/:name', 'GET /v1/stacks/:name', 'DELETE /v1/stacks/:name'],
-  ...['POST /v1/stacks/:name/restart', 'GET /v1/tasks/:task/logs'],
+  ...['POST /v1/copies/:name/links', 'POST /v1/stacks/:name/restart', 'GET /v1/tasks/:task/logs'],
 ];
 const OF_STACK = Object.keys(LIMITED_ROUTES).filter((route) => /:name\/(copies|checks)/.test(route));
 
@@ -74,7 +74,9 @@ it.each([
 
 it('a stack that is read-only for the token cannot be copied, and its copy can be ended but not entered', async () => {
   const { ask } = await token('shop', {}, BINDS);
-  expect([ask(BEGIN, 'shop'), ask(EXEC, COPY)]).toEqual(Array(2).fill(expect.stringContaining('/srv')));
+  expect([ask(BEGIN, 'shop'), ask(EXEC, COPY), ask('POST /v1/copies/:name/links', COPY)]).toEqual(
+    Array(3).fill(expect.stringContaining('/srv')),
+  );
   expect(ask('DELETE /v1/copies/:name', COPY)).toBe('allowed');
 });
 

@@ -3,21 +3,19 @@ import type { ClusterState } from '#core/state/types.ts';
 import { exposedPorts } from '#model/task-container.ts';
 import { networkMode } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { type CopyPort, stackCopies } from '../model.ts';
 
-// The ports at which the owner reaches a copy. Each is no more public than the real service.
+// The ports at which the owner reaches a copy. They are in its record and not in its specs, so no machine publishes them.
 
 /** Below the kernel's range for outgoing connections. */
 const PORT_RANGE = { first: 28_000, count: 1000 } as const;
 const PROXY_PORT_LABEL = /^traefik\.http\.services\.[^.]+\.loadbalancer\.server\.port$/;
 const CADDY_UPSTREAM = /\{\{\s*upstreams\s+(?:\w+\s+)?(\d+)/;
 
-export interface WantedPort {
-  readonly container: number;
-  /** It answers only at the machines' loopback address. */
-  readonly isLocal: boolean;
-}
+/** Without `host` it gets a free number, and without `hostIp` it answers on loopback. */
+export type WantedPort = Pick<CopyPort, 'container' | 'isProxied'> & Partial<Pick<CopyPort, 'host' | 'hostIp'>>;
 
-/** The ports that proxies connect to. A proxy may ask for a password that the copy would lack, so they are local. */
+/** The ports that proxies which read labels connect to. */
 function proxiedPorts(spec: TaskSpec): number[] {
   const labels = Object.entries(spec.labels);
   const named = labels.flatMap(([name, value]) =>
@@ -28,34 +26,30 @@ function proxiedPorts(spec: TaskSpec): number[] {
   return (named.length > 0 ? named : exposed.slice(0, 1)).map((text) => Number.parseInt(text, 10));
 }
 
-/** The TCP ports of the real service's container that clients use, and those that were `asked` for. */
-export function wantedPorts(spec: TaskSpec, asked: readonly number[]): WantedPort[] {
-  const all: WantedPort[] = [
-    ...asked.map((container) => ({ container, isLocal: false })),
-    ...spec.ports
-      .filter(({ protocol }) => protocol === 'tcp')
-      .map(({ container, hostIp }) => ({ container, isLocal: hostIp !== undefined })),
-    ...(spec.domains ?? []).map(({ port, directives }) => ({ container: port, isLocal: directives !== undefined })),
-    ...proxiedPorts(spec).map((container) => ({ container, isLocal: true })),
-  ];
-  return all.filter(
-    ({ container }, i) =>
-      container >= 1 && container <= 65_535 && all.findIndex((other) => other.container === container) === i,
-  );
+/** The ports that were `asked` for, and the other TCP ports of the real service's container that clients use. */
+export function wantedPorts(spec: TaskSpec, asked: readonly Omit<WantedPort, 'isProxied'>[]): WantedPort[] {
+  const proxied = [...(spec.domains ?? []).map(({ port }) => port), ...proxiedPorts(spec)];
+  const published = spec.ports.flatMap(({ protocol, container }) => (protocol === 'tcp' ? container : []));
+  const others = [...new Set([...published, ...proxied])]
+    .filter((container) => container >= 1 && container <= 65_535 && !asked.some((one) => one.container === container))
+    .map((container) => ({ container }));
+  return [...asked, ...others].map((port) => ({ ...port, isProxied: proxied.includes(port.container) }));
 }
 
-/** The ports of the range that no task or feature has. They begin at `offset`, so that a browser rarely sees one twice. */
-export function unusedPorts(state: ClusterState, offset: number): number[] {
+/** Whether no task, feature or copy has this port on any machine. */
+export const isUnused = (state: ClusterState, port: number): boolean =>
+  portOwners(state, port).length === 0 &&
+  !state.tasks.values().some(({ spec }) => spec.ports.some(({ host }) => host === port)) &&
+  !stackCopies
+    .all(state)
+    .values()
+    .some(({ ports = [] }) => ports.some(({ host }) => host === port));
+
+/** The unused ports of the range. They begin at `offset`, so that a browser rarely sees one twice. */
+export function* unusedPorts(state: ClusterState, offset: number): Generator<number, undefined> {
   const { first, count } = PORT_RANGE;
-  const used = new Set([...state.tasks.values()].flatMap(({ spec }) => spec.ports.map(({ host }) => host)));
-  return Array.from({ length: count }, (_, i) => first + ((offset + i) % count)).filter(
-    (port) => !used.has(port) && portOwners(state, port).length === 0,
-  );
+  for (let i = 0; i < count; i++) {
+    const port = first + ((offset + i) % count);
+    if (isUnused(state, port)) yield port;
+  }
 }
-
-/** Every machine relays such a port from its own address, so the copy needs no way out to answer. */
-export const relayedPort = ({ container, isLocal }: WantedPort, host: number): TaskSpec['ports'][number] => ({
-  ...{ container, host, protocol: 'tcp' },
-  hostIp: isLocal ? '127.0.0.1' : '0.0.0.0',
-  everyMachine: true,
-});

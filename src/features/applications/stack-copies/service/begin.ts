@@ -1,18 +1,14 @@
-import { createServer } from 'node:net';
 import { dataLocation } from '#core/state/data-location.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
-import { didYouMean } from '#model/suggest.ts';
 import { MAX_NOTE_LENGTH, MAX_NOTES } from '#model/task-copy.ts';
-import { networkMode } from '#model/task-network.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { FeatureViews } from '#services/api/feature-views.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { findNode, named } from '#services/api/views.ts';
-import { listen } from '#services/listeners.ts';
 import { type DeployBody, deploymentCommands, draftTask } from '#features/applications/compose/core.ts';
 import { stacks } from '#features/applications/compose/model.ts';
 import { storeValues, withStoredNames } from '#features/applications/compose/service.ts';
@@ -24,10 +20,10 @@ import { beginCopy, endCopy } from '../core/commands.ts';
 import { type Isolated, isolate } from '../core/isolate.ts';
 import { hasRunOn, memoryOf, rankMachines, whyUnfit } from '../core/machines.ts';
 import { mapParts } from '../core/parts.ts';
-import { relayedPort, unusedPorts, wantedPorts } from '../core/ports.ts';
 import { COPY_LIMITS, type Purpose, type StackCopy } from '../model.ts';
 import type { CopyRequest } from '../schemas.ts';
 import { type ChosenData, chooseData, ofFormerTasks } from './choose-data.ts';
+import { choosePorts } from './choose-ports.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
 import { offsiteSpecs } from './offsite-specs.ts';
 import { type Definition, specsAt } from './specs-at.ts';
@@ -95,41 +91,6 @@ async function chooseMachine(
       retryable: true,
     },
   );
-}
-
-async function isFreeHere(port: number): Promise<boolean> {
-  const server = createServer();
-  const isFree = await listen(server, { port }, 1).then(Boolean, () => false);
-  if (isFree) await new Promise((resolve) => server.close(resolve));
-  return isFree;
-}
-
-/** A service that shares another's network is reached through that one. */
-async function withPorts(api: ApiContext, order: CopyOrder, real: readonly TaskSpec[], copies: readonly TaskSpec[]) {
-  const { publish = [] } = order;
-  const services = copies.flatMap(({ service }) => service ?? []);
-  for (const { service } of publish)
-    if (!services.includes(service))
-      throw new TaskOrgError(
-        'not_found',
-        `publish: the copy has no service ${service}${didYouMean(service, services)}`,
-      );
-  const free = unusedPorts(api.driver.peer.state(), Buffer.from(api.random.bytes(2)).readUInt16BE());
-  const specs: TaskSpec[] = [];
-  let count = 0;
-  for (const copy of copies) {
-    const own = real.find(({ name }) => name === copy.copyOf?.task) as TaskSpec;
-    const sharers = copies.filter((one) => one === copy || one.namespaces?.network === copy.name);
-    const asked = publish.flatMap(({ service, port }) => (sharers.some((one) => one.service === service) ? port : []));
-    const ports: TaskSpec['ports'] = [];
-    for (const wanted of networkMode(copy) === 'bridge' ? wantedPorts(own, asked) : []) {
-      let host = count++ < COPY_LIMITS.ports ? free.shift() : undefined;
-      while (host !== undefined && !(await isFreeHere(host))) host = free.shift();
-      if (host !== undefined) ports.push(relayedPort(wanted, host));
-    }
-    specs.push({ ...copy, ports });
-  }
-  return specs;
 }
 
 async function planData(
@@ -253,20 +214,22 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
       hint: `task-org backup now --stack ${stack}`,
     });
   const { node, ...isolated } = await chooseMachine(ctx, order, { names, specs, data }, signal);
-  const copies = purpose === 'look' ? await withPorts(api, order, specs, isolated.specs) : isolated.specs;
+  const { note, ...opened } = purpose === 'look' ? await choosePorts(api, order, specs, isolated.specs) : {};
   const views = await api.views.ask();
   const { state, condition, wall } = api.driver.clusterView();
   const copy: StackCopy = {
     ...{ name: names.copy, stack, purpose, node, ...data },
+    ...opened,
     createdAt: wall,
     expiresAt: wall + lifetimeMs,
     absent: [...state.peers.keys()].filter((id) => condition(id).kind !== 'ok'),
     term: api.driver.peer.consensus().term,
-    notes: [...chosen.notes, ...definition.notes, ...describeDifferences(api, specs, isolated, views), ...notes]
+    notes: [note ?? [], chosen.notes, definition.notes, describeDifferences(api, specs, isolated, views), notes]
+      .flat()
       .slice(0, MAX_NOTES)
       .map((note) => note.slice(0, MAX_NOTE_LENGTH).toWellFormed()),
   };
   signal.throwIfAborted();
-  await record(api, copy, copies, definition);
+  await record(api, copy, isolated.specs, definition);
   return { copy, lacks: isolated.lacks };
 }

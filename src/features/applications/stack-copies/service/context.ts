@@ -4,6 +4,7 @@ import { COPIES_VERSION } from '#model/task-copy.ts';
 import { type ApiContext, expectVersion } from '#services/api/context.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
+import type { LinkToApp } from '#features/cluster/api-access/service.ts';
 import type { OffsiteReader } from '#features/data/offsite/service.ts';
 import type { CopyDataService } from '../machine/service.ts';
 import { stackCopies } from '../model.ts';
@@ -11,6 +12,7 @@ import { stackCopies } from '../model.ts';
 export interface CopyContext {
   readonly api: ApiContext;
   readonly blobs: Pick<AgentBlobs, 'paths'>;
+  readonly linkToApp: LinkToApp;
   readonly offsite: OffsiteReader;
   readonly machine: Pick<CopyDataService, 'whyNoRoom' | 'faultOf'>;
 }

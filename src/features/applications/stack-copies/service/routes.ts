@@ -1,7 +1,9 @@
 import type { ClusterState } from '#core/state/types.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import type { Command } from '#model/commands.ts';
+import { isLoopback } from '#model/endpoint.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { schemeAt } from '#model/web-ports.ts';
 import { type ApiContext, commitAndApply, metaOf, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
 import { ChangeView, itemsOf } from '#services/api/schemas.ts';
@@ -14,7 +16,8 @@ import { firstFiring } from '#features/compute/jobs/core.ts';
 import { machines } from '#features/network/service-network/core.ts';
 import { cancelCheck, requestCheck, scheduleChecks } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
-import { describeProgress, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
+import { describeProgress, findingsOf, isFinal } from '../core/judge.ts';
+import { unusedPorts } from '../core/ports.ts';
 import {
   COPY_DEFAULTS,
   checkSchedules,
@@ -25,31 +28,34 @@ import {
   stackChecks,
   stackCopies,
 } from '../model.ts';
-import { CheckBody, ChecksView, CopyRequest, CopyView, ScheduleBody } from '../schemas.ts';
+import { CheckBody, ChecksView, CopyLink, CopyRequest, CopyView, ScheduleBody, ServicePort } from '../schemas.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
+import { targetOf } from './relays.ts';
 
 /** A listing has no timers. It takes a running service for settled, and dates every crash from the copy's beginning. */
 function viewCopy(api: ApiContext, copy: StackCopy): CopyView {
   const view = api.driver.clusterView();
   const { state } = view;
-  const { name, stack, purpose, node, createdAt, expiresAt, notes } = copy;
+  const { name, stack, purpose, node, createdAt, expiresAt, notes, startedOn, ports = [] } = copy;
   const tasks = stackTasks(state, name);
   const findings = findingsOf({ ...view, elapsed: () => view.wall - createdAt }, tasks).filter(
     ({ phase }) => phase !== 'settling',
   );
-  const address = machines.get(state, node)?.address ?? '';
+  const address = (startedOn && machines.get(state, startedOn)?.address) ?? '';
   return {
     ...{ name, stack, purpose, createdAt, expiresAt, notes },
     node: peerName(state, node),
+    ...(startedOn && { startedOn: { name: peerName(state, startedOn), address } }),
     state: findings.length === 0 ? 'healthy' : isFinal(findings) ? 'failed' : 'starting',
     problem: describeProgress(findings),
     backups: copy.snapshots.map(({ set, root, at, target }) => ({ set, id: root, at, ...(target && { target }) })),
-    ports: tasks.flatMap(({ spec }) =>
-      spec.ports.map(({ container, host, hostIp }) => ({
-        ...{ service: serviceOf(spec), container, host, address },
-        isLocal: hostIp === '127.0.0.1',
-      })),
-    ),
+    ports: ports.map(({ service, container, host, hostIp }) => ({
+      service,
+      container,
+      host,
+      address: hostIp === '0.0.0.0' ? address : hostIp,
+      isLocal: isLoopback(hostIp),
+    })),
   };
 }
 
@@ -88,6 +94,32 @@ function copyRoutes(app: Routes, ctx: CopyContext): void {
   }));
   app.get('/copies/:name', route('viewer', 'One copy of a stack', CopyView, { params }), ({ params: { name } }) =>
     viewCopy(api, find(name)),
+  );
+  app.post(
+    '/copies/:name/links',
+    route('operator', "A link at which the caller's browser opens a port of a copy", CopyLink, {
+      params,
+      body: ServicePort,
+    }),
+    async (request) => {
+      const { name, ports = [] } = find(request.params.name);
+      const { service, port: container } = request.body;
+      const port = ports.find((one) => one.service === service && one.container === container);
+      if (port === undefined) throw new TaskOrgError('not_found', `${name} has no port ${service}:${container}`);
+      const target = () => targetOf(state(), api.self, port);
+      if (target() === undefined)
+        throw new TaskOrgError('refused', 'this machine is not on the service network', {
+          hint: 'use the page of another machine',
+        });
+      const app = {
+        id: `${port.task}:${container}`,
+        target,
+        isTls: schemeAt(container) === 'https',
+        isProxied: port.isProxied,
+      };
+      const free = unusedPorts(state(), Buffer.from(api.random.bytes(2)).readUInt16BE());
+      return { url: await ctx.linkToApp(request, app, free) };
+    },
   );
   app.delete(
     '/copies/:name',
