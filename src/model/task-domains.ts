@@ -1,6 +1,5 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from './closed.ts';
-import { SITE_FIELDS } from './task-sites.ts';
 
 // The `domains` field of a task. The patterns admit no character that means anything in a Caddyfile.
 
@@ -37,7 +36,6 @@ export type TaskDomain = Static<typeof TaskDomain>;
 
 /** Since version 10. */
 export const DOMAIN_SPEC_FIELDS = {
-  ...SITE_FIELDS,
   domains: Type.Optional(Type.Array(TaskDomain, { minItems: 1, maxItems: MAX_PER_TASK })),
   /** The cluster runs it for the domains, and it needs no allow-list. No task document has this field. */
   managed: Type.Optional(Type.Literal(true)),

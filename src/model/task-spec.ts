@@ -10,6 +10,7 @@ import { ONE_OFF_SPEC_FIELDS } from './task-one-off.ts';
 import { AbsolutePath, CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
 import { DOMAIN_SPEC_FIELDS } from './task-domains.ts';
+import { SITE_FIELDS } from './task-sites.ts';
 import { ReplicationPolicy } from './task-replication.ts';
 import { UpdatePolicy } from './update-policy.ts';
 
@@ -226,6 +227,7 @@ export const TaskSpec = Closed({
   socketView: Type.Optional(Type.Union([Type.Literal(false), MountPaths])),
   ...SECRET_SPEC_FIELDS,
   ...DOMAIN_SPEC_FIELDS,
+  ...SITE_FIELDS,
   /** Free words of the user, shown and filterable. */
   labels: Type.Record(Type.String({ maxLength: 128 }), Str(1024)),
 });
