@@ -40,7 +40,9 @@ const Port = Type.Union(
         hostIp: Type.Optional(
           Text('Address of the machine to publish on; by default as under Docker.', { maxLength: 45 }),
         ),
-        mode: Type.Optional(OneOf(['host', 'ingress'], 'ingress: answers on every machine of its site; host by default.')),
+        mode: Type.Optional(
+          OneOf(['host', 'ingress'], 'ingress: answers on every machine of its site; host by default.'),
+        ),
         protocol: Type.Optional(OneOf(['tcp', 'udp'], 'tcp by default.')),
         everyMachine: Type.Optional(
           Type.Boolean({ description: 'With a loopback hostIp: answers at that address on every machine.' }),

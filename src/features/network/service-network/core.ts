@@ -14,6 +14,7 @@ export { joinerOverlap } from './core/links.ts';
 export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';
 export { changeWithheld, isWithheld, WITHHELD_VERSION, withheld, WithheldChange } from './core/withheld.ts';
 export {
+  bypassesFirewall,
   type Exclusion,
   exclusionOf,
   Firewall,

@@ -1,6 +1,6 @@
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { misplacement, publishedOn, siteWarnings } from './core/views.ts';
+import { misplacement, publishedOn, relayWarnings, siteWarnings } from './core/views.ts';
 import { SiteReporter } from './service/reporter.ts';
 
 export function createSiteService(ctx: FeatureContext): FeatureService {
@@ -16,7 +16,7 @@ export function createSiteService(ctx: FeatureContext): FeatureService {
         const fault = misplacement(peer.state(), task, slot);
         return fault === undefined ? {} : { fault };
       },
-      warnings: (spec) => siteWarnings(peer.state(), spec, peer.self),
+      warnings: (spec) => [siteWarnings, relayWarnings].flatMap((warn) => warn(peer.state(), spec, peer.self)),
     },
     start: () => reporter.start(),
     stop: () => reporter.stop(),

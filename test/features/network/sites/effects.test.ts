@@ -8,6 +8,7 @@ import { refusedFields } from '#features/cluster/api-access/scope-specs.ts';
 import { buildZone } from '#features/network/dns/core.ts';
 import { routesOn } from '#features/network/https-domains/core/served-routes.ts';
 import { serviceDirectory } from '#features/network/service-network/core.ts';
+import { asPublishedOn, type Firewall } from '#features/network/service-network/core/sites.ts';
 import { unpublishedChains } from '#features/network/service-network/core/unpublished-ports.ts';
 import { misplacement, publishedOn, publishedOnlyBy, siteWarnings } from '#features/network/sites/core/views.ts';
 import { nodeId } from '#model/ids.ts';
@@ -30,6 +31,20 @@ it('a machine of another site has only the loopback ports of a task in its direc
       ({ host }) => host,
     );
   expect([portsOn('b'), portsOn('vm')]).toEqual([[5432, 80], [80]]);
+});
+
+it('no relay leads past the rules in DOCKER-USER', () => {
+  const cluster = twoHomes();
+  cluster.up('shop', 'a', { db: DB });
+  const portsWith = (firewall: Firewall) => {
+    cluster.places.set('a', { ...at('home', 10), firewall });
+    cluster.settle();
+    return asPublishedOn(cluster.state, nodeId('a'), cluster.specOf('shop-db')).spec.ports;
+  };
+  expect(portsWith({ digest: 'four' })).toEqual(DB.ports);
+  expect(portsWith({ digest: 'six', hasIpv6Rules: true })).toEqual([{ ...DB.ports?.[0], family: 'ipv4' }]);
+  cluster.state.tables.delete('network-config');
+  expect(portsWith({ digest: 'four' })).toEqual([]);
 });
 
 it('the host port of a replica that runs at another site already is refused', () => {

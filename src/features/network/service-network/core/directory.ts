@@ -10,7 +10,7 @@ import { networksOf } from '#model/task-network.ts';
 import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
 import { viaMachinePorts, viaServiceNetwork } from './faults.ts';
 import { vipOf } from './records.ts';
-import { exclusionOf, isOutwardPort } from './sites.ts';
+import { asPublishedOn } from './sites.ts';
 import { withoutWithheldAddress } from './withheld.ts';
 import { isDraining } from '#model/task-update.ts';
 
@@ -111,7 +111,8 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     return {
       id,
       ...asPublishedOn(
-        input,
+        state,
+        input.self,
         withoutUnadoptedPorts(state, withoutWithheldAddress(state, isClosed ? { ...spec, ports: [] } : spec)),
       ),
       ...(isClosed && { isClosed }),
@@ -123,15 +124,6 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       targets,
     };
   });
-}
-
-function asPublishedOn({ state, self }: DirectoryInput, spec: TaskSpec): Pick<Service, 'spec' | 'unpublished'> {
-  if ((spec.ports.length === 0 && spec.address === undefined) || !exclusionOf(state, spec, self)) return { spec };
-  const { address: _address, ports, ...rest } = spec;
-  return {
-    spec: { ...rest, ports: ports.filter((port) => !isOutwardPort(port)) },
-    unpublished: ports.filter(isOutwardPort),
-  };
 }
 
 /** The first replica of each slot, without draining ones unless all are. */

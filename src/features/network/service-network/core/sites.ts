@@ -5,9 +5,10 @@ import { isLoopback } from '#model/endpoint.ts';
 import { namedMachine } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
-import { networkMode } from '#model/task-network.ts';
+import { isIngress, networkMode } from '#model/task-network.ts';
 import { SITES_VERSION } from '#model/task-sites.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { configOf } from './records.ts';
 
 // The machines at which a task answers outside clients. ../../sites/ writes these records, and its README explains them.
 
@@ -67,6 +68,9 @@ export const originKey = ({ stack, name }: Pick<TaskSpec, 'stack' | 'name'>): st
 /** `site`: the machine is at another site. `firewall`: it lacks the origin's rules in DOCKER-USER. */
 export type Exclusion = 'site' | 'firewall';
 
+const isChosen = ({ peers }: ClusterState, { publishOn = [] }: TaskSpec, node: NodeId): boolean =>
+  publishOn === 'all' || publishOn.includes(peers.get(node)?.name ?? '');
+
 /** Why a machine does not publish a task. `origin` is given for a task that does not exist yet. */
 export function exclusionOf(
   state: ClusterState,
@@ -74,10 +78,9 @@ export function exclusionOf(
   node: NodeId,
   origin = origins.get(state, originKey(spec)),
 ): Exclusion | undefined {
-  if (origin === undefined || origin.node === node || spec.publishOn === 'all') return undefined;
+  if (origin === undefined || origin.node === node || isChosen(state, spec, node)) return undefined;
   if (machineSites.all(state).size === 0) return undefined;
   const peer = state.peers.get(node);
-  if (peer !== undefined && spec.publishOn?.includes(peer.name)) return undefined;
   // Naming the machine is a choice like `publishOn` here, because a limited token cannot use a machine's own network.
   const usesMachine = networkMode(spec) === 'host';
   if (usesMachine && [peer?.name, node].some((one) => one?.toLowerCase() === (namedMachine(spec) ?? '')))
@@ -96,11 +99,44 @@ export function exclusionOf(
 /** Whether others than the machine itself can reach it. */
 export const isOutwardPort = ({ hostIp }: TaskSpec['ports'][number]): boolean => !isLoopback(hostIp ?? '');
 
+/** Without the service network, a relay serves a container's ingress ports. Its clients would not pass the machine's DOCKER-USER. */
+export const bypassesFirewall = (state: ClusterState, spec: TaskSpec, node: NodeId): boolean =>
+  machineSites.get(state, node)?.firewall !== undefined &&
+  configOf(state).range === undefined &&
+  spec.runtime === 'docker' &&
+  spec.ports.some(isIngress) &&
+  !isChosen(state, spec, node);
+
+/** A task's spec with only the ports and the address that a machine publishes. `unpublished`: the other ports. */
+export function asPublishedOn(
+  state: ClusterState,
+  node: NodeId,
+  spec: TaskSpec,
+): { spec: TaskSpec; unpublished?: TaskSpec['ports'] } {
+  const { address, ...rest } = spec;
+  const { ports } = spec;
+  if (ports.length === 0 && address === undefined) return { spec };
+  if (exclusionOf(state, spec, node) !== undefined || bypassesFirewall(state, spec, node))
+    return {
+      spec: { ...rest, ports: ports.filter((port) => !isOutwardPort(port)) },
+      unpublished: ports.filter(isOutwardPort),
+    };
+  if (spec.runtime !== 'docker' || !machineSites.get(state, node)?.firewall?.hasIpv6Rules) return { spec };
+  // IPv6 clients of an ingress port are relayed too.
+  const narrowed = ports.flatMap((port): TaskSpec['ports'] => {
+    if (!isIngress(port)) return [port];
+    return port.family === 'ipv6' ? [] : [{ ...port, family: 'ipv4' }];
+  });
+  return { spec: { ...spec, ports: narrowed } };
+}
+
 /** The members, by name, that publish a task. Undefined if all do. */
 export function publishers(state: ClusterState, spec: TaskSpec): NodeId[] | undefined {
   if (origins.get(state, originKey(spec)) === undefined) return undefined;
   const members = [...state.peers.values()].filter(({ witness }) => !witness);
-  const open = members.filter(({ nodeId }) => exclusionOf(state, spec, nodeId) === undefined);
+  const open = members.filter(
+    ({ nodeId }) => exclusionOf(state, spec, nodeId) === undefined && !bypassesFirewall(state, spec, nodeId),
+  );
   if (open.length === members.length) return undefined;
   return open.sort((a, b) => (a.name < b.name ? -1 : 1)).map(({ nodeId }) => nodeId);
 }

@@ -3,9 +3,11 @@ import type { ClusterState } from '#core/state/types.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
+import { isIngress } from '#model/task-network.ts';
 import { publishOnLine } from '#model/task-sites.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import {
+  bypassesFirewall,
   exclusionOf,
   isOutwardPort,
   machineSites,
@@ -32,6 +34,21 @@ export const publishedOnlyBy = (state: ClusterState, node: NodeId, isAlive: (nod
       return machines?.includes(node) && !machines.some((one) => one !== node && isAlive(one)) ? spec.name : [];
     })
     .sort();
+
+/** Of the ports that `self` keeps closed, because its relay would lead past its own rules. */
+export function relayWarnings(state: ClusterState, spec: TaskSpec, self: NodeId): string[] {
+  const name = peerName(state, self);
+  if (bypassesFirewall(state, spec, self))
+    return [
+      `${spec.name} does not answer on ${name}: without the service network, its ingress ports would bypass DOCKER-USER; use mode: host`,
+    ];
+  const isNarrowed = spec.runtime === 'docker' && spec.ports.some((port) => isIngress(port) && port.family !== 'ipv4');
+  return isNarrowed && machineSites.get(state, self)?.firewall?.hasIpv6Rules
+    ? [
+        `${spec.name} does not answer over IPv6 on ${name}: its ingress ports would bypass DOCKER-USER of ip6tables; use mode: host`,
+      ]
+    : [];
+}
 
 /** Says where a task that `self` takes in will not answer, and why. */
 export function siteWarnings(state: ClusterState, spec: TaskSpec, self: NodeId): string[] {
