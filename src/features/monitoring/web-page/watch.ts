@@ -137,9 +137,9 @@ export class ClusterWatch {
     for (const [watcher, reader] of this.#watchers) {
       const { isCurrent, redact } = reader;
       const lineOf = (one: WatchUpdate): string => `${JSON.stringify(redact?.(one) ?? one)}\n`;
+      if (!lines.has(redact)) lines.set(redact, lineOf(update));
       if (watcher.writableLength > MAX_BACKLOG_BYTES) watcher.destroy();
-      else if (isCurrent) watcher.write(lines.getOrInsertComputed(redact, () => lineOf(update)));
-      else watcher.write(lineOf({ ...update, tasks }));
+      else watcher.write(isCurrent ? lines.get(redact) : lineOf({ ...update, tasks }));
       reader.isCurrent = true;
     }
   }
