@@ -3,7 +3,6 @@ import { GRANT_FORMS } from '#model/host-access.ts';
 import { clientAction, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { type ListOptions, print, printList, printWarnings } from '#terminal/output.ts';
 import { changeAllowLists, readAllowLists } from './client.ts';
-import type { AllowListView } from './schemas.ts';
 
 interface ChangeOptions {
   readonly all?: boolean;
@@ -13,6 +12,12 @@ interface ChangeOptions {
   readonly format: string;
 }
 
+interface User {
+  readonly stack?: string | undefined;
+  readonly task?: string | undefined;
+  readonly isForPeer?: boolean;
+}
+
 const SOURCES = { configuration: 'its configuration', machine: 'task-org allow', all: 'task-org allow --all' };
 const ADD_HELP = `\nEntries: ${GRANT_FORMS}\n${examples(
   'task-org allow --stack plex /srv/media:ro',
@@ -20,11 +25,7 @@ const ADD_HELP = `\nEntries: ${GRANT_FORMS}\n${examples(
   'task-org allow --node node2 /mnt/usb',
 )}`;
 
-function describeUser({
-  stack,
-  task,
-  isForPeer,
-}: Pick<AllowListView['entries'][number], 'stack' | 'task' | 'isForPeer'>): string {
+function describeUser({ stack, task, isForPeer }: User): string {
   if (stack !== undefined) return `stack ${stack}`;
   if (task !== undefined) return `task ${task}`;
   return isForPeer ? 'the peer only' : 'every task';
@@ -57,8 +58,12 @@ function changeCommand(command: Command, action: 'add' | 'remove'): void {
 function listCommand(command: Command): void {
   clientAction(listOptions(command), async (client, options: ListOptions) => {
     const machines = await readAllowLists(client);
+    // Every row has every field, so that a filter on one works in any cluster.
+    const items = machines.flatMap(({ name, entries }) =>
+      entries.map((entry) => ({ node: name, stack: undefined, task: undefined, ...entry })),
+    );
     printList(
-      { items: machines.flatMap(({ name, entries }) => entries.map((entry) => ({ node: name, ...entry }))) },
+      { items },
       [
         { title: 'NODE', value: ({ node }) => node },
         { title: 'ENTRY', priority: 'key', value: ({ entry }) => entry },

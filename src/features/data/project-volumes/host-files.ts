@@ -2,6 +2,7 @@ import { lstat, opendir, readdir, realpath, stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { liveMounts, readMounts } from '#adapters/host/mounts.ts';
+import { homeDataDir, installedService } from '#client/local-peer.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
@@ -15,9 +16,26 @@ import { bytesIn, directoryTree, readManifest } from './manifest.ts';
 const ENGINE_LAG_MS = 10_000;
 const POLL_MS = 100;
 
-/** Undefined if nothing is there. Throws refused if that would read a live folder. */
+async function expectNoDataDirectory(path: string, real: string): Promise<void> {
+  for (const dataDir of [
+    homeDataDir(),
+    installedService()?.dataDir ?? [],
+    installedService(true)?.dataDir ?? [],
+  ].flat()) {
+    const found = await realpath(dataDir).catch(() => undefined);
+    if (found !== undefined && isWithin(found, real))
+      throw new TaskOrgError(
+        'refused',
+        `${path} cannot be copied into the cluster: ${dataDir} is the peer's data directory`,
+        { hint: 'bind only the folders that the service needs, or keep it a host path by its absolute name' },
+      );
+  }
+}
+
+/** Undefined if nothing is there. Throws refused if that would read a live folder, or the keys of this machine's peer. */
 export async function resolveSource(path: string): Promise<string | undefined> {
   const real = await realpath(path).catch(ignoreEnoent);
+  if (real !== undefined) await expectNoDataDirectory(path, real);
   const live = real && liveMounts().find((one) => overlaps(one, real));
   if (!live) return real;
   throw new TaskOrgError(

@@ -1,10 +1,11 @@
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import type { MountEntry } from '#adapters/host/mounts.ts';
 import { aliasesOf } from '#features/applications/host-access/data-directory.ts';
 import { createHostAccessService } from '#features/applications/host-access/service.ts';
+import { resolveSource } from '#features/data/project-volumes/host-files.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { createNoticeBus } from '#services/api/context.ts';
@@ -66,6 +67,16 @@ it('such a bind is refused already when it is submitted', async () => {
   const verify = (path: string) => service.verifySpec?.(specOf({ source: join(home, path), target: '/a' }), undefined);
   await expect(verify('to-peer/api.sock')).rejects.toThrow("the peer's data directory");
   await expect(verify('lib')).resolves.toBeUndefined();
+});
+
+it('a folder that contains it is not copied into a volume', async () => {
+  const { home } = machine();
+  symlinkSync('lib/peer', join(home, '.task-org'));
+  vi.stubEnv('HOME', home);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  for (const path of ['', 'to-lib', '.task-org'])
+    await expect(resolveSource(join(home, path))).rejects.toThrow("the peer's data directory");
+  expect(await resolveSource(join(home, 'lib/peer2'))).toBe(join(home, 'lib/peer2'));
 });
 
 it('the cover never propagates to the machine', async () => {
