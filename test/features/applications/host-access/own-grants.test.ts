@@ -5,6 +5,7 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { createCatalog } from '#core/state/catalog.ts';
 import { allowListOf, hostGrants, ownGrants } from '#core/state/host-grants.ts';
 import { trashEntries } from '#core/state/trash.ts';
+import { setGrant } from '#features/applications/git/core/grants.ts';
 import { changeGrants, changeOwnGrants } from '#features/applications/host-access/core.ts';
 import { grantRestore } from '#features/applications/host-access/restore.ts';
 import { inScanOrder, scanPaths } from '#features/applications/host-access/scan.ts';
@@ -134,6 +135,11 @@ describe("a stack's grants", () => {
     expect(grant(stack('big'), ['/one-more'])).toMatchObject({ code: 'limit' });
     expect(grant(stack('long'), paths(`/${'a'.repeat(500)}`, 100))).toMatchObject({ code: 'limit' });
     expect(grant(undefined, paths('/srv', 500)).ok).toBe(true);
+  });
+
+  it('are not cut short by the limit of a git grant', () => {
+    const access = Array.from({ length: HOST_ACCESS_LIMITS.grantsPerRecord }, (_, i) => `volumes: /srv/${i}`);
+    expect(setGrant.check({ stack: 'shop', access, by: 'admin' }).ok).toBe(true);
   });
 
   it('are restored for the selected stacks, on all machines where theirs is gone', async () => {
