@@ -15,7 +15,7 @@ export const HOST_ACCESS_LIMITS = {
   grants: 128,
   /** For one stack or lone task; and for every task, on one machine or on all. */
   grantsPerRecord: 1000,
-  /** The same, as JSON. A command or a record of an export must fit in 64 KiB. */
+  /** The same in bytes. A command or a record of an export must fit in 64 KiB. */
   grantBytes: 48 * 1024,
   /** Stacks and lone tasks with grants of their own. */
   grantees: 10_000,

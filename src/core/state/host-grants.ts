@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { encodeCbor } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import { GRANT_PATTERN, type Grantee, granteeOf, HOST_ACCESS_LIMITS, type HostAccess } from '#model/host-access.ts';
@@ -65,7 +66,7 @@ export const granteeIn = (state: ClusterState, spec: TaskSpec): Grantee | undefi
 
 export const fitsRecord = (record: OwnGrants): boolean =>
   record.scopes.reduce((count, { entries }) => count + entries.length, 0) <= HOST_ACCESS_LIMITS.grantsPerRecord &&
-  new TextEncoder().encode(JSON.stringify(record)).length <= HOST_ACCESS_LIMITS.grantBytes;
+  encodeCbor(record).length <= HOST_ACCESS_LIMITS.grantBytes;
 
 export function withEntries(
   scopes: readonly Scope[],
