@@ -180,7 +180,9 @@ it('checks Host, Origin and the whole token, and keeps secrets out of answers', 
   await expect(remote(`${tokens.admin?.slice(0, -8)}AAAAAAAA`).whoami()).rejects.toMatchObject(unauthorized);
   expect(await status(tokens.operator, 'HEAD', '/v1/%65xport')).toBe(403);
   expect((await remote(tokens.viewer).tasks.get('broken')).spec).toMatchObject({ env: { PASSWORD: '(hidden)' } });
-  expect((await remote(tokens.operator).tasks.get('broken')).spec).toMatchObject({ env: { PASSWORD: 'swordfish' } });
+  expect((await remote(tokens.operator).tasks.get('broken')).spec).toMatchObject({
+    env: { PASSWORD: expect.stringMatching(/^task-org-sealed:/) },
+  });
   expect(JSON.stringify([await local().tokens.list(), await local().get('/v1/webhooks')])).not.toMatch(
     /hash|torg_|private|sealed/,
   );
@@ -266,7 +268,8 @@ it('has typed logs, exec and wait for tasks', async () => {
   await tasks.submit({
     name: 'typed',
     runtime: 'process',
-    command: ['sh', '-c', UNTIL_GO],
+    command: ['sh', '-c', `test $KEY = swordfish || exit 9; ${UNTIL_GO}`],
+    env: { KEY: 'swordfish' },
     restart: 'no',
     constraints: ['node.hostname==node2'],
   });
@@ -275,6 +278,7 @@ it('has typed logs, exec and wait for tasks', async () => {
   const stdin = randomBytes(3 * 1024 ** 2);
   const echoed = await tasks.exec('typed', ['sh', '-c', 'cat; printf $W >&2; exit 7'], { stdin, env: { W: 'é' } });
   expect([echoed.exitCode, echoed.stdout.equals(stdin), String(echoed.stderr)]).toEqual([7, true, 'é']);
+  expect(String((await tasks.exec('typed', ['printenv', 'KEY'])).stdout)).toBe('swordfish\n');
   await expect(tasks.exec('typed', ['yes'], { maxBytes: 1000 })).rejects.toMatchObject({ code: 'too_large' });
   await tasks.exec('typed', ['touch', 'go']);
   expect(await tasks.wait('typed')).toMatchObject({ state: 'failed', slots: [{ exitCode: 3 }] });

@@ -111,7 +111,9 @@ export function runningTaskTests({ cluster, cli, ok }: TestCluster): void {
       await cluster().http(1, 'POST', '/v1/tasks?id=backup-2026', body);
       const stdin = 'name: backup\ncommand: sleep 7\nreplicas: 0';
       expect(await cluster().cli(1, ['apply', '-f', '-'], { stdin })).toMatchObject({ out: 'backup created\n' });
-      expect(JSON.parse((await cluster().http(1, 'GET', '/v1/tasks/nightly')).body).spec.env).toEqual({ V: '1.10' });
+      // Equal values are encrypted alike, so nothing changes if the number was kept as typed.
+      const asText = await cluster().http(1, 'PUT', '/v1/tasks/nightly', body.replace('1.10', '"1.10"'));
+      expect(JSON.parse(asText.body)).toMatchObject({ changed: false });
     });
   });
 }

@@ -166,7 +166,7 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
     await follow('Edit');
     await button('Preview').click();
     await see('Nothing changes.');
-    await replace('WORD: one', 'WORD: lost');
+    await replace('WORD: (hidden)', 'WORD: lost');
     await button('Preview').click();
     await button('Deploy').waitFor();
     await api('PUT', '/tasks/notes/backup', { backup: { every: '7m' } });
@@ -174,7 +174,7 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
     await expectRefusal('changed after this edit began');
     await button('Load the current definition').click();
     await card('Your earlier edit, not deployed').getByText('WORD: lost').waitFor();
-    await replace('WORD: one', `WORD: two\n  NOTE: ${MARKUP}`);
+    await replace('WORD: (hidden)', `WORD: two\n  NOTE: ${MARKUP}`);
     await button('Preview').click();
     await row('env.NOTE').getByText(MARKUP).waitFor();
     await checkView('edit-task');

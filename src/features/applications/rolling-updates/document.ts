@@ -19,7 +19,7 @@ import type { editReaders } from './worker.ts';
 
 type Fields = Record<string, unknown>;
 
-/** Stands for an environment value of a stack, which is stored encrypted. */
+/** Stands for an environment value, which is stored encrypted. */
 const HIDDEN = '(hidden)';
 /** Shown first, and also when they have their default. */
 const MAIN_FIELDS = ['name', 'service', 'image', 'command', 'args', 'replicas', 'replication'];
@@ -75,9 +75,8 @@ function shortDocument(api: ApiContext, spec: TaskSpec): Fields {
 export async function definitionText(api: ApiContext, specs: readonly TaskSpec[]): Promise<string> {
   const texts: string[] = [];
   for (const spec of specs) {
-    const { stack, ...document } = shortDocument(api, spec);
-    if (stack !== undefined && document.env)
-      document.env = Object.fromEntries(Object.keys(spec.env).map((name) => [name, HIDDEN]));
+    const { stack: _, ...document } = shortDocument(api, spec);
+    if (document.env) document.env = Object.fromEntries(Object.keys(spec.env).map((name) => [name, HIDDEN]));
     texts.push(stringify(document, { lineWidth: 0, aliasDuplicateObjects: false }));
     await yieldToEvents();
   }
@@ -98,7 +97,7 @@ function changedFields(before: TaskSpec, after: TaskSpec): EditedTask['fields'] 
     .filter((path) => old.get(path) !== next.get(path))
     .map((path) => {
       const [was, is] = [old.get(path), next.get(path)];
-      const isHidden = before.stack !== undefined && path.startsWith('env.');
+      const isHidden = path.startsWith('env.');
       return {
         path,
         ...(was !== undefined && { before: isHidden ? HIDDEN : was }),
@@ -113,7 +112,7 @@ const fault = (path: string, message: string): TaskOrgError =>
 function readTask(api: ApiContext, document: Fields, deployed: readonly TaskSpec[], stack?: string): EditedTask {
   const before = stack === undefined ? deployed[0] : deployed.find(({ name }) => name === document.name);
   let spec = parse(api, document, before);
-  if (stack !== undefined) {
+  if (Object.values(spec.env).includes(HIDDEN)) {
     const env = Object.entries(spec.env).map(([name, value]) => {
       if (value !== HIDDEN) return [name, value];
       if (before && Object.hasOwn(before.env, name)) return [name, before.env[name]];

@@ -1,3 +1,5 @@
+import { sameValue } from '#core/state/stable.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { NotAllowed, TaskOrgError } from '#model/errors.ts';
 import { allowCommand, type Grantee, granteeFlags, missingGrants, requiredGrants } from '#model/host-access.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -5,6 +7,7 @@ import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { sealEnv } from './cipher.ts';
+import { envOwner, SEALED_TASKS_VERSION } from './model.ts';
 import { asVariable, secretValue } from './values.ts';
 import { granteeIn, hostAccessOf } from '#core/state/host-grants.ts';
 import { taskNamed } from '#core/state/task-named.ts';
@@ -82,14 +85,20 @@ export function admitSpec(ctx: Context, spec: TaskSpec, options: Options = {}): 
     const value = secretValue(ctx.driver.peer.state(), ctx.dataKeys, kind, source);
     if (env !== undefined) asVariable(value, `${kind} ${source}`);
   }
-  return sealSpec(ctx, spec);
+  // A chain fills its parameters into the variables, and a job's schedule is restored without being encrypted again.
+  return options.isTemplate && spec.stack === undefined ? spec : sealSpec(ctx, spec);
 }
 
-/** Encrypts the environment of a stack's task. */
+/** Encrypts a task's environment. */
 export function sealSpec(ctx: Context, spec: TaskSpec): TaskSpec {
-  if (spec.stack === undefined) return spec;
-  const stored = taskNamed(ctx.driver.peer.state(), spec.name)?.spec.env;
-  const sealed = { ...spec, env: sealEnv(ctx.dataKeys, spec.stack, spec.env, stored) };
+  const state = ctx.driver.peer.state();
+  const stored = taskNamed(state, spec.name)?.spec;
+  if (spec.stack === undefined) {
+    // Encrypting variables that are stored in the clear would restart the task, so that waits for a change which restarts it anyway.
+    const isUnchanged = stored?.stack === undefined && stored?.image === spec.image && sameValue(stored.env, spec.env);
+    if (isUnchanged || !clusterSupports(state, SEALED_TASKS_VERSION)) return spec;
+  }
+  const sealed = { ...spec, env: sealEnv(ctx.dataKeys, envOwner(spec), spec.env, stored?.env) };
   if (
     Buffer.byteLength(JSON.stringify(sealed)) > LIMITS.taskSpecBytes ||
     Object.values(sealed.env).some((value) => value.length > MAX_VALUE_LENGTH)

@@ -8,6 +8,7 @@ import type { Bind } from '#model/task-container.ts';
 import { deliveredReferences, type SecretKind, targetPath } from '#model/task-secrets.ts';
 import { isSealed, openEnv } from './cipher.ts';
 import type { SecretFile, SecretFiles } from './files.ts';
+import { envOwner } from './model.ts';
 import { asVariable, secretValue } from './values.ts';
 
 /** The replica as its runtime is to start it: with decrypted variables, and with its files in place. */
@@ -19,7 +20,7 @@ export async function deliverSecrets(
 ): Promise<DesiredReplica> {
   const { spec } = replica;
   const isProcess = spec.runtime === 'process';
-  const env = spec.stack === undefined ? { ...spec.env } : openEnv(keys, spec.stack, spec.env);
+  const env = openEnv(keys, envOwner(spec), spec.env);
   const secretEnv = Object.entries(spec.env)
     .filter(([, value]) => isSealed(value))
     .map(([name]) => name);

@@ -14,6 +14,12 @@ export const SECRET_LIMITS = {
   unusedVersions: 20,
 } as const;
 
+/** The records version from which the variables of a task outside a stack are encrypted too. */
+export const SEALED_TASKS_VERSION = 15;
+
+/** What a task's variables are encrypted for. No stack can have the name that the other tasks share. */
+export const envOwner = ({ stack }: { readonly stack?: string | undefined }): string => stack ?? '(none)';
+
 export const SECRET_METADATA = {
   name: SecretName,
   labels: Type.Optional(Type.Record(Type.String({ pattern: '^.{1,64}$' }), Str(128), { ...CLOSED, maxProperties: 16 })),

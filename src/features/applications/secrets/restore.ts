@@ -9,7 +9,7 @@ import {
   type TaskToRestore,
 } from '#features/restore-hooks.ts';
 import { decrypt, openEnv } from './cipher.ts';
-import { SECRET_TABLES } from './model.ts';
+import { envOwner, SECRET_TABLES } from './model.ts';
 
 export { decrypt, encrypt, openEnv, sealEnv } from './cipher.ts';
 
@@ -22,8 +22,7 @@ export const secretRestore = (
 ): FeatureRestore => ({
   ownsRecord: (key) => isRecordOf(Object.values(SECRET_TABLES), key),
   importRecords: () => restoreSecrets(client, manifest, only),
-  overridesFor: ({ document: { stack, env = {} } }) =>
-    stack === undefined ? {} : { env: openEnv(manifest.dataKeys, stack, env) },
+  overridesFor: ({ document }) => ({ env: openEnv(manifest.dataKeys, envOwner(document), document.env ?? {}) }),
 });
 
 /** Restores all secrets and configs, or those that `only` use. Existing ones are kept; returns a warning for each that differs. */

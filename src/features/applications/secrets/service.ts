@@ -4,6 +4,7 @@ import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { isSealed } from './cipher.ts';
 import { deliverSecrets } from './delivery.ts';
 import { SecretFiles } from './files.ts';
 import { registrySecret } from './model.ts';
@@ -79,7 +80,8 @@ export function createSecretService({
   }
 
   async function deliver(replica: DesiredReplica, holdMs: number): Promise<DesiredReplica> {
-    if (replica.spec.stack === undefined && referencesOf(replica.spec).length === 0) return replica;
+    const { spec } = replica;
+    if (referencesOf(spec).length === 0 && !Object.values(spec.env).some(isSealed)) return replica;
     keptUntil.set(formatReplicaId(replica), clock.mono() + holdMs);
     sweepLater();
     return await deliverSecrets(replica, peer.state(), dataKeys, files);

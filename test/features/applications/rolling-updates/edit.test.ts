@@ -70,8 +70,8 @@ describe('editing a task', () => {
     const { edit, state } = await editTask();
     const { applied } = state;
     expect(await edit('name: web', '# a comment\nname: "web"')).toEqual({ changed: false, steps: [], warnings: [] });
-    expect((await edit('MODE: a', 'MODE: b', { dryRun: true })).steps).toEqual([
-      { task: 'web', action: 'update', restarts: true, fields: [{ path: 'env.MODE', before: 'a', after: 'b' }] },
+    expect((await edit('MODE: (hidden)', 'MODE: b', { dryRun: true })).steps).toEqual([
+      { task: 'web', action: 'update', restarts: true, fields: [{ path: 'env.MODE', before: '(hidden)', after: 'b' }] },
     ]);
     expect(state.applied).toBe(applied);
   });
@@ -84,7 +84,7 @@ describe('editing a task', () => {
       imagePins: [{ ...PIN, builtAt: 2 }],
     }));
     const { spec } = task('web');
-    expect(await edit('MODE: a', 'MODE: b')).toMatchObject({ changed: true });
+    expect(await edit('MODE: (hidden)', 'MODE: b')).toMatchObject({ changed: true });
     expect(task('web').spec).toEqual({ ...spec, env: { ...WEB.env, MODE: 'b' }, imagePins: [PIN] });
   });
 
@@ -109,7 +109,9 @@ describe('editing a task', () => {
     const { call, edit, overtake, task } = await editTask();
     overtake(() => call('PUT', '/tasks/web', { ...WEB, replicas: 1, priority: 5 }));
     for (const dryRun of [false, true])
-      expect((await edit('MODE: a', 'MODE: b', { dryRun })).error?.message).toContain('changed after this edit began');
+      expect((await edit('MODE: (hidden)', 'MODE: b', { dryRun })).error?.message).toContain(
+        'changed after this edit began',
+      );
     expect(task('web').spec).toMatchObject({ priority: 5, env: { MODE: 'a' } });
   });
 

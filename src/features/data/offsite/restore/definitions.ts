@@ -14,6 +14,7 @@ import {
   readOrExplain,
   type Source,
 } from '#features/data/export/client.ts';
+import { envOwner } from '#features/applications/secrets/model.ts';
 import { openEnv } from '#features/applications/secrets/restore.ts';
 import type { LivingTask, SavedTask } from './plan.ts';
 
@@ -28,7 +29,7 @@ function specOf(name: string, document: unknown, dataKeys: readonly Uint8Array[]
       hint: 'use the release of task-org that wrote it, or a later one',
     });
   const { spec } = parsed;
-  return spec.stack === undefined ? spec : { ...spec, env: openEnv(dataKeys, spec.stack, spec.env) };
+  return { ...spec, env: openEnv(dataKeys, envOwner(spec), spec.env) };
 }
 
 export const savedTasks = ({ manifest }: Source): SavedTask[] =>
