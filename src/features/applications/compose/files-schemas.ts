@@ -95,6 +95,10 @@ export const RevisionList = Type.Object({
 });
 export type RevisionList = Static<typeof RevisionList>;
 
+/** A file's permission bits and owner. */
+const Permissions = Closed({ mode: Whole(0, 0o777), uid: Whole(), gid: Whole() });
+export type Permissions = Static<typeof Permissions>;
+
 /** How a project's files are read. Paths are relative to its directory. `checkout` writes these into the folder. */
 export const ProjectSettings = Type.Object({
   composeFiles: Type.Array(Type.String(), { description: 'empty: those with the usual names' }),
@@ -104,6 +108,8 @@ export const ProjectSettings = Type.Object({
   replication: Type.Optional(Type.Enum(['sync', 'none'])),
   variables: Variables,
   hostPaths: Type.Record(Type.String(), Type.String(), { description: 'of the relative binds that are not copied' }),
+  /** By path, where the files came from a folder. Since version 15. */
+  permissions: Type.Optional(Type.Record(Type.String(), Permissions)),
   /** The last edit in the page, for as long as the files include it. */
   edit: Type.Optional(Edit),
 });

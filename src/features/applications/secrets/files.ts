@@ -86,7 +86,7 @@ async function writeOne(path: string, { value, mode, uid = -1, gid = -1 }: Secre
   await chown(path, uid, gid).catch((cause: unknown) => {
     throw new TaskOrgError('invalid_input', 'the peer may not set the owner of a secret or config', {
       cause,
-      hint: 'run it as root, or leave out uid and gid',
+      hint: 'run it as root, or leave out uid and gid; in a Compose file, set mode: 0444',
     });
   });
 }

@@ -15,6 +15,9 @@ import { fetchProject, unlessInvalid } from './project.ts';
 
 const NEVER = new AbortController().signal;
 
+/** How a secret or config is delivered if the permissions of its file are unknown. */
+const READABLE_BY_ALL = { mode: 0o444, uid: 0, gid: 0 };
+
 /** Writes a stored project into `target`, which must be missing or contain nothing but live folders. */
 export async function checkout(client: ApiClient, name: string, target: string, revision?: number): Promise<void> {
   const root = resolve(target);
@@ -27,7 +30,9 @@ export async function checkout(client: ApiClient, name: string, target: string, 
   if (present.some((name) => !isLive(name)))
     throw new TaskOrgError('invalid_input', `${target} is not an empty directory`, { hint: 'name a new one' });
   const view = await fetchProject(client, name, revision);
-  const { directory: _, files, resources, binds: _binds, deployed: _deployed, ...settings } = view.project;
+  const { directory: _, files, resources, binds: _binds, deployed: _deployed, ...kept } = view.project;
+  const permissions = Object.keys(resources).map((path) => [path, kept.permissions?.[path] ?? READABLE_BY_ALL]);
+  const settings = { ...kept, permissions: Object.fromEntries(permissions) };
   const directory = projectDirectory(root, view.project);
   await mkdir(directory, { recursive: true });
   const notes: string[] = [];
@@ -47,7 +52,8 @@ export async function checkout(client: ApiClient, name: string, target: string, 
     notes.push(...(await writeBinds(client, view, place)));
     for (const [path, data] of Object.entries(resources)) await write(path, Buffer.from(data, 'base64'), 0o600);
     await write(CHECKOUT_FILE, `${JSON.stringify({ name, ...settings }, null, 2)}\n`, 0o600);
-    for (const { path, role, text } of files) await write(path, text, role === 'env' ? 0o600 : 0o644);
+    for (const { path, role, text } of files)
+      await write(path, text, (role === 'compose' && kept.permissions?.[path]?.mode) || 0o600);
   } catch (error) {
     // The partial checkout is removed, because `up` could deliver an empty bind from it.
     for (const entry of (await readdir(root).catch(ignoreEnoent)) ?? [])

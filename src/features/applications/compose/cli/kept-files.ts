@@ -69,12 +69,19 @@ export function captureProject(
     const value = name === 'COMPOSE_PROJECT_NAME' ? undefined : options.environment[name];
     return typeof value === 'string' ? [[name, value] as const] : [];
   });
+  const permissions = {
+    ...options.stored?.project.permissions,
+    ...Object.fromEntries([...project.permissions, ...all.permissions].map(([path, one]) => [nameOf(path), one])),
+  };
+  // A cluster that knows no volumes has members that would refuse this field.
+  const keepsPermissions = project.knownVolumes !== undefined && Object.keys(permissions).length > 0;
   const usual = unlessInvalid(() => discoverFiles(directory, options.readFile));
   const isUsual = sameValue(usual, project.files) && !project.variables.has('COMPOSE_FILE');
   return {
     directory,
     files: [...new Map([...(options.stored?.project.files ?? []), ...files].map((file) => [file.path, file])).values()],
     resources,
+    ...(keepsPermissions && { permissions }),
     variables: Object.fromEntries(variables),
     composeFiles: isUsual ? [] : project.files.map(nameOf),
     envFiles: project.envFiles.map(nameOf),

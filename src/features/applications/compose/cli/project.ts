@@ -1,5 +1,5 @@
 import { existsSync, statSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { dirname, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { Type } from 'typebox';
 import { readInput, readTextFile } from '#adapters/host/text-file.ts';
@@ -10,7 +10,7 @@ import { parseJson } from '#model/json.ts';
 import { checker } from '#model/record-schemas.ts';
 import { didYouMean } from '#model/suggest.ts';
 import { CHECKOUT_FILE } from '#features/data/project-volumes/document.ts';
-import { ProjectSettings, type ProjectView } from '../files-schemas.ts';
+import { type Permissions, ProjectSettings, type ProjectView } from '../files-schemas.ts';
 import {
   discoverFiles,
   findProjectName,
@@ -28,6 +28,19 @@ interface ProjectFlags {
   readonly envFile?: readonly string[];
 }
 
+/** Undefined for a pipe, and outside Linux, where Docker does not pass a file's owner on. */
+function permissionsOf(path: string): Permissions | undefined {
+  const stat = process.platform === 'linux' && existsSync(path) ? statSync(path) : undefined;
+  return stat?.isFile() ? { mode: stat.mode & 0o777, uid: stat.uid, gid: stat.gid } : undefined;
+}
+
+/** `checkout` writes secrets and configs for its user alone. Until their mode or owner is changed, they stand for the originals. */
+function permissionsInCheckout(directory: string, { permissions }: ProjectSettings, path: string) {
+  const actual = permissionsOf(path);
+  if (actual?.mode !== 0o600 || actual.uid !== permissionsOf(join(directory, CHECKOUT_FILE))?.uid) return actual;
+  return permissions && (permissions[relative(directory, path)] ?? actual);
+}
+
 /** `texts`: files that were read already. Each file is read once, because it may be a pipe. */
 export function localOptions(flags: ProjectFlags, texts: Readonly<Record<string, string>> = {}): LoadOptions {
   const cache = new Map(Object.entries(texts).map(([path, text]) => [resolve(path), text]));
@@ -39,6 +52,7 @@ export function localOptions(flags: ProjectFlags, texts: Readonly<Record<string,
     directory: flags.projectDirectory,
     envFiles: flags.envFile,
     profiles: flags.profile,
+    permissionsOf,
     readFile: (path) => {
       // A directory called .env is often a Python environment.
       if (!cache.has(path) && existsSync(path) && !statSync(path).isDirectory()) cache.set(path, readTextFile(path));
@@ -80,6 +94,7 @@ function withCheckout(options: LoadOptions): LoadOptions {
     ...options,
     ...settingsOptions(isOther ? { ...settings, hostPaths: {} } : settings, directory),
     environment,
+    permissionsOf: (file) => permissionsInCheckout(directory, settings, file),
     ...(files.length > 0 && { files }),
     ...(envFiles.length > 0 && { envFiles }),
     ...(profiles.length > 0 && { profiles }),

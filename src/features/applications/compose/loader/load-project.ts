@@ -1,9 +1,9 @@
-import { basename, dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, relative, resolve } from 'node:path';
 import type { AdoptionChoices } from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { SourceScalar } from '#model/schema-coerce.ts';
 import type { KnownVolumes } from '#features/data/project-volumes/document.ts';
-import type { ProjectSettings, ProjectView } from '../files-schemas.ts';
+import type { Permissions, ProjectSettings, ProjectView } from '../files-schemas.ts';
 import { Diagnostics } from './diagnostics.ts';
 import type { ComposeFile, Service } from './file-schema.ts';
 import { interpolate, type Variables } from './interpolate.ts';
@@ -25,6 +25,8 @@ export interface LoadOptions {
   readonly readFile: ReadFile;
   /** Reads the files of secrets and configs, in place of the file system. */
   readonly readBytes?: (path: string) => Uint8Array | undefined;
+  /** Absent where there is no folder. The permissions are then those in `kept`. */
+  readonly permissionsOf?: (path: string) => Permissions | undefined;
   /** By volume: the binds that keep these seeds, and whose directories are not read. */
   readonly seeds?: ReadonlyMap<string, string>;
   /** By volume: where the files of binds and adopted folders are read, in place of their own paths. */
@@ -60,6 +62,8 @@ export interface Project {
   readonly relativePaths: ReadonlySet<string>;
   /** All files that were read, by path. */
   readonly sources: ReadonlyMap<string, Source>;
+  /** Of those files, and of the files of secrets and configs, where they are known. */
+  readonly permissions: ReadonlyMap<string, Permissions>;
   /** The files with its variables, unless that is only the `.env` in its directory. */
   readonly envFiles: readonly string[];
   /** The values of `--storage` that apply. */
@@ -116,7 +120,31 @@ export function loadProject(options: LoadOptions): Project {
   );
   checkMountKinds({ allServices, diagnostics });
   diagnostics.throwErrors();
-  return { ...located, model, services, allServices, relativePaths, sources, storage, hostPaths, diagnostics };
+  const valueFiles = [model.secrets, model.configs]
+    .flatMap((all) => Object.values(all ?? {}))
+    .flatMap(({ file }) => file ?? []);
+  const permissions = readPermissions(options, directory, [...sources.keys(), ...valueFiles]);
+  return {
+    ...located,
+    model,
+    services,
+    allServices,
+    relativePaths,
+    sources,
+    permissions,
+    storage,
+    hostPaths,
+    diagnostics,
+  };
+}
+
+function readPermissions({ permissionsOf, kept }: LoadOptions, directory: string, paths: readonly string[]) {
+  const permissions = new Map<string, Permissions>();
+  for (const path of paths) {
+    const found = permissionsOf ? permissionsOf(path) : kept?.permissions?.[relative(directory, path)];
+    if (found) permissions.set(path, found);
+  }
+  return permissions;
 }
 
 /** The services to name, so that those which were deployed by name or in another profile are updated too. Empty if there are none. */

@@ -135,14 +135,25 @@ const dependenciesOf = (project: Project, service: Service): Fields[] =>
     }))
     .sort((a, b) => (a.task < b.task ? -1 : 1));
 
-const fileReferences = ({ model }: Project, service: Service, kind: 'secrets' | 'configs'): Fields[] | undefined =>
-  service[kind]?.map(({ source, target = source, uid, gid, mode }) => ({
-    source: model[kind]?.[source]?.name,
-    target,
-    uid,
-    gid,
-    mode: mode?.padStart(4, '0'),
-  }));
+/** Docker binds the file itself, so one that not everybody can read keeps its mode and owner, unless the service sets a mode. */
+const fileReferences = (
+  { model, permissions }: Project,
+  service: Service,
+  kind: 'secrets' | 'configs',
+): Fields[] | undefined =>
+  service[kind]?.map(({ source, target = source, uid, gid, mode }) => {
+    const { name, file = '' } = model[kind]?.[source] ?? {};
+    const own = permissions.get(file);
+    if (mode !== undefined || own === undefined || own.mode & 0o004)
+      return { source: name, target, uid, gid, mode: mode?.padStart(4, '0') };
+    return {
+      source: name,
+      target,
+      uid: uid ?? own.uid,
+      gid: gid ?? own.gid,
+      mode: own.mode.toString(8).padStart(4, '0'),
+    };
+  });
 
 function placementFields(project: Project, service: Service): Fields {
   const { diagnostics } = project;
