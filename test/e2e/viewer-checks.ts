@@ -31,12 +31,13 @@ type Operation = { 'x-role': string; responses: Record<string, { content?: Recor
 
 /** Texts that a viewer does not get. A new field belongs here, unless it can never quote a definition or a program's output. */
 const HIDDEN_FIELDS = new Set(
-  `acmeRoot acmeUrl args before capAdd capDrop cgroup change code command comparedError constraints counts data description detail device devices
-  directives dns dnsOpt dnsProvider dnsResolver dnsSearch dnsSecret domainname drilledError eabKeyId eabSecret email ending error excluded expose
-  extraHosts faults git groupAdd held hint hook imageCheckProblem importedFrom inputs ipc lines load mountedFrom network note notes now offsite outputs
-  password pid problem problems progress propagation readings reason rebootProblem rebootProgress registryPlatforms rejections remarks
-  replication resources retrying script scriptPath securityOpt share shareProblems sharedVolumes socketView spared spec step summary text tmpfs updateProgress user usernsMode uts
-  verifiedError waiting warnings workdir writable`.split(/\s+/),
+  `acmeRoot acmeUrl args before capAdd capDrop cgroup change code command comparedError constraints counts data description detail
+  device devices directives dns dnsOpt dnsProvider dnsResolver dnsSearch dnsSecret domainname drilledError eabKeyId eabSecret email
+  ending error excluded expose extraHosts faults git groupAdd held hint hook imageCheckProblem importedFrom inputs ipc lines load
+  mountedFrom network note notes now offsite outputs password pid problem problems progress propagation readings reason rebootProblem
+  rebootProgress registryPlatforms rejections remarks replication resources retrying script scriptPath securityOpt share shareProblems
+  sharedVolumes socketView spared spec step summary text tmpfs unpublished updateProgress user usernsMode uts verifiedError waiting
+  warnings workdir writable`.split(/\s+/),
 );
 
 /** The names of the fields that can hold a text. */

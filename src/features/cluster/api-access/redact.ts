@@ -13,20 +13,20 @@ export const UNFILTERED_ROUTES = words(
 );
 
 /** Names, ids, images and addresses. */
-const NAMES = `active address after aliases announced architecture attempt awaitedCopies backup backups caretaker catchingUp chain closed
-  clusterId copyOf cutOff dataOwner dataSets detached deviceHost dialledBy digest dockerOn driver endpoint endpoints entity envFiles
-  epochId fingerprint floatingAddress from generation group handle handler handler_ID holders host hostFingerprint hostIp hostname id
-  image imageMissingOn ingress inSync internal items job lan lastJob lastOn legoImage live machine machines master masterName member
-  members name names networks newerImage node node_ID nodeId nodeName nodes only onlyHistoryOf otherUsers outgoing parameters peer port
-  ports previousNode primary range ref reference registry relay release removed replacement repoDigest repository running runs runsOn
-  runsWith seed seenBy self separates server service session session_ID set silent stack stacks strategy submission subnet successor task
-  taskId taskIds tasks to trustedProxies unaccounted unhealthyDependency unknown unreachable unsaved upload url value variables variant
-  variants version vip volume volumes voters waitingFor yieldsTo`;
+const NAMES = `active address addresses after aliases announced architecture attempt awaitedCopies backup backups caretaker catchingUp
+  chain closed clusterId copyOf cutOff dataOwner dataSets detached deviceHost dialledBy digest dockerOn driver endpoint endpoints entity
+  envFiles epochId fingerprint floatingAddress from generation group handle handler handler_ID holders host hostFingerprint hostIp
+  hostname id image imageMissingOn ingress inSync internal items job lan lastJob lastOn legoImage live machine machines master
+  masterName member members name names networks newerImage node node_ID nodeId nodeName nodes only onlyHistoryOf otherUsers outgoing
+  parameters peer port ports previousNode primary publishedOn publishOn range ref reference registry relay release removed replacement
+  repoDigest repository running runs runsOn runsWith seed seenBy self separates server service session session_ID set silent site stack
+  stacks strategy submission subnet successor task taskId taskIds tasks to trustedProxies unaccounted unhealthyDependency unknown
+  unreachable unsaved upload url value variables variant variants version vip volume volumes voters waitingFor yieldsTo`;
 /** Words of a fixed set. */
 const KEYWORDS = `action affects arch as availability challenge choice cpuset defaultReplication delivery desired event failureAction
-  fault filter health history imageHealthCheck issuer kind mode notReplicated obstacle onNodeLoss onPartition origin outcome overlap phase
-  pinned platform policy presence protocol purpose resolution result role runtime runtimes start state stopSignal timeSource timezone
-  transport type verdict via withheld`;
+  family fault filter health history imageHealthCheck issuer kind mode notReplicated obstacle onNodeLoss onPartition origin outcome
+  overlap phase pinned platform policy presence protocol purpose resolution result role runtime runtimes start state stopSignal
+  timeSource timezone transport type verdict via withheld`;
 /** Shown only if they are one word, because another answer may have a message under the same name. */
 export const SHOWN_WORDS = words(`${NAMES} ${KEYWORDS}`);
 
@@ -37,7 +37,7 @@ export const SHOWN_TEXTS = words(
 );
 
 /** Their keys are the user's, so a key says nothing about its value. */
-export const FREE_FORM_FIELDS = words('env labels options sysctls ulimits');
+export const FREE_FORM_FIELDS = words('env labels options sysctls ulimits values');
 
 /** Events whose message is about machines, or has only names and measurements. */
 const PLAIN_EVENT =
