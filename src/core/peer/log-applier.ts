@@ -60,6 +60,8 @@ export function createLogApplier(
       else if (command.type === 'slot.incident') listeners.incident(command);
       else if (command.type === 'setting.set' && [SHRINK_VOTERS_SETTING, VERSION_SETTING].includes(command.key))
         leaderRole.mark({ all: true });
+      else if (command.type === 'feature' && ctx.state().catalog.commands.get(command.name)?.affectsPlacement)
+        leaderRole.mark({ all: true });
     }
     for (const node of assignedByFeatures(results)) listeners.assigned(node);
     if (results.some((r) => affectsCredentials(r.command))) ctx.emit({ type: 'credentials-changed' });

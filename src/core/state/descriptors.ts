@@ -61,14 +61,16 @@ export function defineCommand<S extends TSchema>(definition: {
   readonly schema: S;
   readonly since: number;
   readonly leaderOnly?: boolean;
+  readonly affectsPlacement?: true;
   readonly begins?: CommandDescriptor<Static<S>>['begins'];
   readonly apply: (change: Change, body: Static<S>) => ApplyResult;
 }): CommandDescriptor<Static<S>> {
-  const { name, schema, since, leaderOnly = false, begins, apply } = definition;
+  const { name, schema, since, leaderOnly = false, affectsPlacement, begins, apply } = definition;
   return {
     name,
     since,
     leaderOnly,
+    ...(affectsPlacement && { affectsPlacement }),
     ...(begins && { begins }),
     apply,
     schema,

@@ -92,6 +92,8 @@ export interface CommandDescriptor<T = unknown> {
   readonly since: number;
   /** Refused when another peer forwards it: only the leader's controllers may decide it. */
   readonly leaderOnly: boolean;
+  /** Slots that wait may fit a machine afterwards, so the master tries them again. */
+  readonly affectsPlacement?: true;
   readonly schema: TSchema;
   check(body: unknown): Checked<unknown>;
   /** Deterministic, and must not throw. A refusal must leave the state unchanged, so check everything first. */

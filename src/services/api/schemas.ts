@@ -173,7 +173,7 @@ export const TaskView = Type.Object({
   ),
   publishedOn: Type.Optional(
     Type.Array(Type.String(), {
-      description: 'the only machines at which its ports answer; absent if all publish them',
+      description: 'the only machines at which its ingress ports answer; absent if all publish them',
     }),
   ),
   domains: Type.Optional(

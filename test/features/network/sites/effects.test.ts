@@ -147,7 +147,7 @@ it('plans and listings say where a port answers, why, and what opens it elsewher
   ]);
   expect(siteWarnings(state, { ...spec, publishOn: ['vn'] }, nodeId('a')).join()).toContain('no machine is named vn');
   cluster.submit('web', 'a', { ...DB, ports: [HOST_PORT] });
-  expect(publishedOn(state, cluster.specOf('web'))).toEqual(['a']);
+  expect(publishedOn(state, { ...cluster.specOf('web'), ...DB })).toEqual(['a']);
   expect(['a', 'b'].map((node) => publishedOnlyBy(state, nodeId(node), () => true))).toEqual([['web'], []]);
   const web = () => taskNamed(state, 'web') ?? expect.unreachable();
   cluster.run(assign(web().id, 0, 1, 'b'));

@@ -79,6 +79,7 @@ export const reportSite = defineCommand({
   name: 'site.report',
   since: SITES_VERSION,
   schema: Report,
+  affectsPlacement: true,
   apply: (change, { links: reported, firewall }) => {
     const { state, by, index } = change;
     if (!state.peers.has(by)) return refused('stale', 'the machine is not a member');

@@ -21,9 +21,9 @@ import { describeExclusion, opensOwnPorts, whyBarred } from './placement.ts';
 const hasOutwardPorts = (state: ClusterState, spec: TaskSpec): boolean =>
   spec.ports.some(isOutwardPort) || opensOwnPorts(state, spec);
 
-/** The machines at which its ports answer. Undefined if it has none, or all machines publish them. */
+/** The machines at which its ingress ports answer. Undefined if it has none, or all machines publish them. */
 export const publishedOn = (state: ClusterState, spec: TaskSpec): string[] | undefined =>
-  spec.ports.some(isOutwardPort) ? publishers(state, spec)?.map((node) => peerName(state, node)) : undefined;
+  spec.ports.some(isIngress) ? publishers(state, spec)?.map((node) => peerName(state, node)) : undefined;
 
 /** The tasks that no client would reach without this machine, wherever they would run. */
 export const publishedOnlyBy = (state: ClusterState, node: NodeId, isAlive: (node: NodeId) => boolean): string[] =>
