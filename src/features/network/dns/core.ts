@@ -37,7 +37,7 @@ export interface TaskEntry {
   readonly floatingAddress?: string | undefined;
   /** Empty: it uses its machine's network. */
   readonly networks: readonly { readonly name: string; readonly aliases: readonly string[] }[];
-  readonly ingress: readonly Port[];
+  readonly ingress: readonly (Port & { readonly family?: string })[];
   readonly replicas: readonly ReplicaEntry[];
   /** Of a task with domains: the name at which their proxy finds its replicas. */
   readonly upstream?: { readonly name: string; readonly addresses: readonly string[] };

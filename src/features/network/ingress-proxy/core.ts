@@ -8,7 +8,7 @@ export function proxyRoutes(tasks: readonly TaskEntry[], host: string): ProxyRou
   const routes = new Map<number, ProxyRoute>();
   for (const task of tasks) {
     for (const ingress of task.ingress) {
-      if (ingress.protocol !== 'tcp' || routes.has(ingress.host)) continue;
+      if (ingress.protocol !== 'tcp' || ingress.family === 'ipv6' || routes.has(ingress.host)) continue;
       const endpoints = (healthy: boolean): ProxyRoute['backends'] =>
         task.replicas.flatMap((replica) => {
           const [address] = replica.machine.addresses;

@@ -24,6 +24,8 @@ export const PATHS_VERSION = 10;
 export const MAX_PATHS = 256;
 /** The first records version in which a pair with a direct connection can be forwarded. */
 export const BLOCKED_PATHS_VERSION = 11;
+/** The first records version in which a machine may lack a tunnel, and whose peers all mark the packets that their table has seen. */
+export const ENCRYPTION_VERSION = 15;
 
 const Ip = Type.Union([Ipv4, Type.String({ pattern: '^[0-9a-f]{0,4}(:[0-9a-f]{0,4}){2,7}$' })]);
 const Mtu = Whole(576, 65536);
@@ -44,6 +46,8 @@ export const Endpoint = Closed({
   address: Ip,
   mtu: Mtu,
   publicKey: Type.String({ pattern: '^[A-Za-z0-9+/]{43}=$' }),
+  /** `lacking`: it stays out of all tunnels. `ready`: it could leave the `vxlan` that its cluster fell back to. */
+  wireguard: Type.Optional(Type.Enum(['lacking', 'ready'])),
   /** By node id, for the connections that do not run between the two registered addresses. */
   paths: Type.Optional(Type.Record(Type.String(), PathReport, { maxProperties: MAX_PATHS })),
   /** By node id, where the tunnel's packets do not pass although the connection is direct. `via`: the proposed forwarder. */

@@ -5,7 +5,7 @@ import type { PeerSettings } from '#model/config-schema.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker } from '#model/record-schemas.ts';
-import { isInternal } from '#model/task-network.ts';
+import { isConfined } from '#model/task-network.ts';
 import { Ipv4 } from '#model/task-spec.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
 import type { FeatureService, Leftover } from '#services/feature-service.ts';
@@ -147,10 +147,10 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
     preStart: async (replica, { signal, beforeRun }) => {
       if (reconciler !== undefined) return reconciler.attach(replica, signal, beforeRun);
       const { spec } = replica;
-      if (!isInternal(spec) && (spec.address === undefined || isWithheld(peer.state(), spec.address))) return replica;
+      if (!isConfined(spec) && (spec.address === undefined || isWithheld(peer.state(), spec.address))) return replica;
       throw new TaskOrgError(
         'runtime_failed',
-        `${isInternal(spec) ? 'an internal network' : 'a floating address'} needs the service network, which is off on this peer: ${disabled}`,
+        `${isConfined(spec) ? 'a network that limits access' : 'a floating address'} needs the service network, which is off on this peer: ${disabled}`,
       );
     },
     start: () => {

@@ -44,6 +44,20 @@ test('binds a port with everyMachine on its loopback address only', async () => 
   expect((await connect({ host: '127.0.0.2', port }).toArray()).join('')).toBe('task');
 });
 
+test('leaves IPv6 closed for a port of the family ipv4, also if it was open before', async () => {
+  const [{ port, server }, target] = [await answering('other'), await answering('task')];
+  await once(server.close(), 'close');
+  const ingress = new IngressPorts();
+  onTestFinished(async () => void (await ingress.sync([])));
+  for (const family of [undefined, 'ipv4']) {
+    const ports = [{ mode: 'ingress', protocol: 'tcp', host: port, container: target.port, family }];
+    const reserved = await ingress.sync([{ vip: host, spec: { name: 'web', ports } } as unknown as Service]);
+    expect([...reserved]).toEqual([`${port}/tcp`]);
+  }
+  expect((await connect({ host, port }).toArray()).join('')).toBe('task');
+  await expect(connect({ host: '::1', port }).toArray()).rejects.toThrow();
+});
+
 test('reports a taken UDP port, and relays datagrams from loopback once it is free', async () => {
   const bound = async () => {
     const socket = createSocket('udp4');

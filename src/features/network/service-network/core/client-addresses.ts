@@ -15,7 +15,7 @@ export const PUBLIC_STAND_IN = '192.88.99.254';
 /** Other machines probe this port of a machine's gateway address through the client tunnel. */
 export const CLIENT_PROBE_PORT = 7456;
 /** Marks the tunnel's own packets. It matches no routing rule, and a program cannot set it without privileges. */
-const MARK_ENCAPSULATED = '0x6e000000';
+export const MARK_ENCAPSULATED = '0x6e000000';
 
 export interface ClientsInput {
   readonly topology: Topology;

@@ -5,15 +5,17 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, Labels } from '#model/record-schemas.ts';
 import { DEFAULT_NETWORK, isOnEveryMachine, networkIssues, networkMode, networksOf } from '#model/task-network.ts';
 import { NetworkName, type TaskSpec } from '#model/task-spec.ts';
-import { DOCKER_NETWORKS_VERSION, Endpoint, NetworkConfig, Relayed } from '../model.ts';
+import { DOCKER_NETWORKS_VERSION, ENCRYPTION_VERSION, Endpoint, NetworkConfig, Relayed } from '../model.ts';
 import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
 import { fixedAddressConflict, fixedAddressesOf } from './fixed-addresses.ts';
 import {
   AUTOMATIC_ID,
+  CHOSEN_ID,
   CONFIG_ID,
   configOf,
   configs,
@@ -91,6 +93,8 @@ export const configure = defineCommand({
     configs.put(change, CONFIG_ID, after);
     if (isAutomatic && range !== undefined) configs.put(change, AUTOMATIC_ID, { range });
     else if (!isAutomatic && overwrite && values.range !== undefined) configs.delete(change, AUTOMATIC_ID);
+    if (overwrite && values.transport !== undefined && clusterSupports(state, ENCRYPTION_VERSION))
+      configs.put(change, CHOSEN_ID, { transport: values.transport });
     if (range !== undefined) {
       const tasks = [...state.tasks.keys()].sort();
       for (const id of tasks) vips.delete(change, id);

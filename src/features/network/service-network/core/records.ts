@@ -15,6 +15,8 @@ import { gatewayOf, subnetAt, vipAt } from './addresses.ts';
 export const CONFIG_ID = 'cluster';
 /** Holds the range while it is one that the product chose, and may choose again. */
 export const AUTOMATIC_ID = 'automatic';
+/** Holds the transport once it was set with `network.configure`. Since records version 15. */
+export const CHOSEN_ID = 'chosen';
 export const configs = defineRecord({ prefix: 'network-config', schema: NetworkConfig, since: 8 });
 /** By node id. */
 export const machines = defineRecord({ prefix: 'network-machine', schema: Machine, since: 8 });

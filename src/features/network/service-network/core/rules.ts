@@ -2,6 +2,7 @@ import type { TaskId } from '#model/ids.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { isInternal, isOnLan } from '#model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
+import { accessChains } from './access.ts';
 import { addressAt, contains, isIpv6, publicRelayAddress, SUBNET_MASK, subnetAt, vipRange } from './addresses.ts';
 import { addClientTunnel, type ClientsInput, clientSourceRules } from './client-addresses.ts';
 import { addressesOf, type Service } from './directory.ts';
@@ -55,6 +56,8 @@ export function buildRules(input: RulesInput): Ruleset {
   addFixedAddresses(ruleset, input, local);
   addWaysOut(ruleset, input, local);
   addCopies(ruleset, input, local);
+  for (const [name, chain] of Object.entries(accessChains(input.topology, local, foreignTraffic(input.topology))))
+    ruleset.chains.set(name, chain);
   return ruleset;
 }
 
@@ -198,7 +201,8 @@ function addIsolation({ chains, sets }: Ruleset, input: RulesInput, addresses: S
   const members = new Map<string, Set<string>>();
   const sources = new Set<string>();
   const hairpins = new Set<string>();
-  for (const [{ networks }, all] of addresses) {
+  for (const [service, all] of addresses) {
+    const networks = service.networks.filter(({ icc = true }) => icc);
     for (const address of all) {
       const isLocal = contains(topology.subnet, address);
       for (const { name } of networks) {
@@ -208,6 +212,7 @@ function addIsolation({ chains, sets }: Ruleset, input: RulesInput, addresses: S
       }
       if (!isLocal) continue;
       const rules = networks.map(({ name }) => `ip daddr @net_${name} accept`);
+      if (networks.length === 0) rules.push(`ip daddr ${address} accept`);
       const relayed = networks.flatMap((one) => (one.dockerOn && inDocker.get(dockerNetworkId(one))) || []);
       if (relayed.length > 0) rules.push(`ip daddr { ${relayed.map((one) => one.address).join(', ')} } accept`);
       chains.set(`from_${address}`, { rules });

@@ -17,6 +17,8 @@ export type Machines = ReadonlyMap<string, Machine>;
 export type Connection =
   { readonly kind: 'direct'; readonly remoteHost: string; readonly localHost: string } | { readonly kind: 'relayed' };
 
+export const lacksTunnel = (machine: Machine | undefined): boolean => machine?.wireguard === 'lacking';
+
 const reportOf = (machines: Machines, from: string, to: string): PathReport | undefined =>
   machines.get(from)?.paths?.[to];
 const isRelayed = (machines: Machines, a: string, b: string): boolean =>
@@ -24,7 +26,12 @@ const isRelayed = (machines: Machines, a: string, b: string): boolean =>
 const isIndirect = (machines: Machines, a: string, b: string): boolean =>
   isRelayed(machines, a, b) || (machines.get(a)?.blocked?.[b] ?? machines.get(b)?.blocked?.[a]) !== undefined;
 const canForward = (machines: Machines, via: string, a: string, b: string): boolean =>
-  via !== a && via !== b && machines.has(via) && !isIndirect(machines, a, via) && !isIndirect(machines, b, via);
+  via !== a &&
+  via !== b &&
+  machines.has(via) &&
+  !lacksTunnel(machines.get(via)) &&
+  !isIndirect(machines, a, via) &&
+  !isIndirect(machines, b, via);
 
 /** The same for both ends: of their two choices, that of the smaller node id counts. */
 function forwarderOf(machines: Machines, a: string, b: string): NodeId | undefined {
@@ -36,10 +43,11 @@ function forwarderOf(machines: Machines, a: string, b: string): NodeId | undefin
   return (a < b ? choices : choices.reverse()).find((via) => via !== undefined && canForward(machines, via, a, b));
 }
 
-/** Undefined unless both are on the service network. Only WireGuard follows the connections. */
+/** Undefined unless both are on the service network, and have its transport. Only WireGuard follows the connections. */
 export function tunnelBetween(machines: Machines, transport: Transport, from: NodeId, to: NodeId): Tunnel | undefined {
   const [own, other] = [machines.get(from), machines.get(to)];
   if (own === undefined || other === undefined || from === to) return undefined;
+  if (transport === 'wireguard' && (lacksTunnel(own) || lacksTunnel(other))) return undefined;
   const reports = [reportOf(machines, from, to), reportOf(machines, to, from)];
   const isUsable = reports.every((report) => report === undefined || report.kind === 'direct');
   const [out, back] = reports.map((report) => (isUsable && report?.kind === 'direct' ? report : undefined));

@@ -1,3 +1,4 @@
+import { deleteBindingsScript } from '../core/bridge-ports.ts';
 import { deleteTableScript, type Ruleset, updateScript } from '../core/ruleset.ts';
 import { countedPackets, perGeneration } from './netlink.ts';
 import { attempt, run } from './programs.ts';
@@ -42,5 +43,7 @@ export class NftTable {
 
   async remove(): Promise<void> {
     await run('nft', ['-f', '-'], deleteTableScript(this.#name));
+    // The kernel may lack that family.
+    await attempt('nft', ['-f', '-'], deleteBindingsScript(this.#name));
   }
 }

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { formatEndpoint } from '#model/endpoint.ts';
 import { isLocalClient } from '#model/ip-address.ts';
-import { isOnEveryMachine } from '#model/task-network.ts';
+import { boundAddress, isOnEveryMachine } from '#model/task-network.ts';
 import { createListenerSet, type Listener, listen } from '#services/listeners.ts';
 import { relay } from '#services/relay.ts';
 import { isIpv6 } from '../core/addresses.ts';
@@ -52,8 +52,9 @@ export async function isUdpPortFree(port: number): Promise<boolean> {
  * loopback address only.
  */
 export class IngressPorts {
-  readonly #sync = createListenerSet<IngressPort>(keyOf, (port) =>
-    port.protocol === 'udp' ? this.#reserveUdp(port) : relayTcp(port),
+  readonly #sync = createListenerSet<IngressPort>(
+    (port) => `${keyOf(port)} ${boundAddress(port)}`,
+    (port) => (port.protocol === 'udp' ? this.#reserveUdp(port) : relayTcp(port)),
   );
   #newUdpPorts: number[] = [];
   closed: readonly ClosedPort[] = [];
@@ -72,10 +73,10 @@ export class IngressPorts {
         : spec.ports.filter(isOnEveryMachine).map((port) => ({ ...port, vip, task: spec.name, publicSource })),
     );
     const bindings = await this.#sync([...new Map(ports.map((port) => [keyOf(port), port])).values()]);
-    this.closed = bindings.flatMap(({ key, spec, error }) =>
-      error ? { task: spec.task, port: key, error: 'another program has it' } : [],
+    this.closed = bindings.flatMap(({ spec, error }) =>
+      error ? { task: spec.task, port: keyOf(spec), error: 'another program has it' } : [],
     );
-    return new Set(bindings.flatMap(({ key, error }) => (error ? [] : key)));
+    return new Set(bindings.flatMap(({ spec, error }) => (error ? [] : keyOf(spec))));
   }
 
   /** Call once the rules are in place: a client that was sending before is tracked without them. */
@@ -86,12 +87,12 @@ export class IngressPorts {
 
   async #reserveUdp(initial: IngressPort): Promise<Listener<IngressPort>> {
     let target = initial;
-    const { host: port, hostIp } = initial;
-    const socket = await bindUdp(port, hostIp);
+    const [port, address] = [initial.host, boundAddress(initial)];
+    const socket = await bindUdp(port, address);
     if (socket === undefined) throw new Error(`cannot bind UDP port ${port}`);
     this.#newUdpPorts.push(port);
     // The machine may have no IPv6.
-    const sockets = [socket, hostIp === undefined ? await bindUdp(port, '::') : undefined].filter(
+    const sockets = [socket, address === undefined ? await bindUdp(port, '::') : undefined].filter(
       (one) => one !== undefined,
     );
     for (const one of sockets)
@@ -120,8 +121,9 @@ async function relayTcp(initial: IngressPort): Promise<Listener<IngressPort>> {
     const localAddress = sourceFor(target, client.remoteAddress);
     relay(client, connect({ ...options, host: target.vip, port: target.container, localAddress }));
   });
+  const address = { port: target.host, host: boundAddress(target), ipv6Only: target.family === 'ipv6' };
   return {
-    port: await listen(server, { port: target.host, host: target.hostIp }, MAX_RELAYED_CONNECTIONS),
+    port: await listen(server, address, MAX_RELAYED_CONNECTIONS),
     update: (changed) => {
       target = changed;
     },

@@ -4,7 +4,7 @@ import { readText } from '#adapters/host/sysfs.ts';
 import { isContainerNetwork } from '#adapters/libp2p/listen-addresses.ts';
 import { subnetAt } from '../core/addresses.ts';
 import { routesWholeRange, type Topology } from '../core/links.ts';
-import { attempt } from './programs.ts';
+import { attempt, isInstalled } from './programs.ts';
 
 // The kernel's network settings, read from /proc and /sys, which costs far less than starting a program.
 
@@ -72,7 +72,7 @@ export function linkDefect(topology: Topology, read: ReadText): { cause: string;
   return { cause: `the route to ${missing} is missing`, isLocal: missing === subnet || missing === range };
 }
 
-/** Changes with the machine's own addresses, MTUs and routes, from which the topology is derived. */
+/** Changes with the machine's own addresses, MTUs, routes and WireGuard programs, from which the topology is derived. */
 export function hostSignature(): string {
   const devices = Object.entries(networkInterfaces())
     .filter(([name]) => !isContainerNetwork(name))
@@ -83,5 +83,5 @@ export function hostSignature(): string {
     ]);
   // Only fib_trie has every table, and only the other file has devices and gateways.
   const routes = [readText('/proc/net/fib_trie'), routeLines(readText).filter((line) => !line.startsWith('torg'))];
-  return JSON.stringify([devices, routes]);
+  return JSON.stringify([devices, routes, isInstalled('wg'), isInstalled('wireguard-go')]);
 }

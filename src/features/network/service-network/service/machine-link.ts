@@ -21,11 +21,12 @@ import {
   tunnelPorts,
 } from '../core/links.ts';
 import { completeConfig, configOf, isRangeAutomatic, machines } from '../core/records.ts';
-import { forwardedBy, tunnelsFrom } from '../core/tunnels.ts';
+import { forwardedBy, lacksTunnel, tunnelsFrom } from '../core/tunnels.ts';
 import { peerStats } from '../core/wireguard.ts';
 import { type CompleteConfig, type Endpoint, initialConfig, PATHS_VERSION } from '../model.ts';
 import { Bridge } from './bridge.ts';
 import { removeClientTunnel, syncClientTunnel } from './client-tunnel.ts';
+import { offersWireguard, transportToSet } from './encryption.ts';
 import { hostAddresses, lanAddresses, readDevices, readRoutes } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { type IptablesState, readIptables, removeIptables, syncIptables } from './iptables.ts';
@@ -33,7 +34,7 @@ import { enableOwnForwarding, hostSignature, requireBridgeFilter } from './kerne
 import { attempt, batch, messageOf, requirePrograms, run } from './programs.ts';
 import { ownNetworks, usedNetworks } from './ranges.ts';
 import { type Host, registrationOf } from './registration.ts';
-import { hasWireguard, type KeyPair, loadKeys, syncTunnel, tunnelsAmong } from './tunnel.ts';
+import { type KeyPair, loadKeys, syncTunnel, tunnelsAmong } from './tunnel.ts';
 import { TaskOrgError } from '#model/errors.ts';
 
 const CHANGE_RANGE = 'choose another with task-org network configure --range';
@@ -158,6 +159,9 @@ export class MachineLink {
 
     const host = hostSignature();
     const [devices, routes] = await Promise.all([readDevices(), readRoutes()]);
+    const transport = transportToSet(this.#ctx);
+    if (transport !== undefined)
+      await this.#propose(configure, { values: { transport }, overwrite: true }).catch(report);
     let config = completeConfig(this.#state) ?? (await this.#chooseConfig());
     if (overlappingRoutes(routes, config.range, names).length > 0) config = await this.#moveRange(config);
     const [overlap] = overlappingRoutes(routes, config.range, names);
@@ -166,7 +170,8 @@ export class MachineLink {
       if (bridge !== 'no engine' && !(bridge?.subnet && contains(config.range, bridge.subnet))) return;
     }
     this.#keys ??= await loadKeys(this.#dir);
-    this.#host = { addresses: hostAddresses(devices), routes, publicKey: this.#keys.publicKey };
+    const hasWireguard = await offersWireguard(this.#ctx, names);
+    this.#host = { addresses: hostAddresses(devices), routes, publicKey: this.#keys.publicKey, hasWireguard };
     const topology = await this.#register(config, this.#host, report);
     if (topology === undefined) return;
 
@@ -225,9 +230,8 @@ export class MachineLink {
     let port = 0;
     for (port of tunnelPorts(Number(/\/tcp\/(\d+)/.exec(settings.listen.join())?.[1]) || PEER_PORT))
       if (await isUdpPortFree(port)) break;
-    const transport = given.transport ?? ((await hasWireguard(this.names)) ? 'wireguard' : 'vxlan');
     const isAutomatic = given.range === undefined && clusterSupports(this.#state, PATHS_VERSION);
-    const values = { range, port, transport, ...given };
+    const values = { range, port, transport: 'wireguard' as const, ...given };
     await this.#propose(configure, { values, overwrite: false, ...(isAutomatic && { isAutomatic }) });
     const config = completeConfig(this.#state);
     if (config === undefined)
@@ -250,6 +254,8 @@ export class MachineLink {
     const subnet = subnetAt(config.range, index);
     return {
       ...config,
+      // It has no others, so it needs no device.
+      ...(config.transport === 'wireguard' && lacksTunnel(all.get(self)) && { transport: 'routes' }),
       names: this.names,
       index,
       subnet,

@@ -10,7 +10,8 @@ const SOCK_RAW_NONBLOCK_CLOEXEC = 3 | 0o4000 | 0o2000000;
 const NETLINK_NETFILTER = 12;
 const NLM_F_REQUEST = 1;
 const NLA_TYPE_MASK = 0x3fff;
-const NFPROTO_IPV4 = 2;
+const NFPROTO = { ip: 2, bridge: 7 } as const;
+type Family = keyof typeof NFPROTO;
 const NFT_MSG = { newGen: 0xa0f, getGen: 0xa10, newObj: 0xa12, getObj: 0xa13 } as const;
 const NFTA = { genId: 1, objTable: 1, objName: 2, objType: 3, objData: 4, counterPackets: 2 } as const;
 const NFT_OBJECT_COUNTER = Buffer.of(0, 0, 0, 1);
@@ -57,7 +58,12 @@ function find(attributes: Buffer | undefined, type: number): Buffer | undefined 
 let sequence = 0;
 
 /** The answer's attributes, valid until the next call. Undefined after any error. */
-function ask(type: number, answerType: number, attributes: readonly Buffer[]): Buffer | undefined {
+function ask(
+  type: number,
+  answerType: number,
+  attributes: readonly Buffer[],
+  family: Family = 'ip',
+): Buffer | undefined {
   socket ??= openSocket();
   if (socket < 0) return undefined;
   sequence = (sequence + 1) >>> 0;
@@ -67,7 +73,7 @@ function ask(type: number, answerType: number, attributes: readonly Buffer[]): B
   sent.setUint16(4, type, IS_LITTLE);
   sent.setUint16(6, NLM_F_REQUEST, IS_LITTLE);
   sent.setUint32(8, sequence, IS_LITTLE);
-  sent.setUint8(16, NFPROTO_IPV4);
+  sent.setUint8(16, NFPROTO[family]);
   try {
     writeSync(socket, request);
     let length: number;
@@ -83,13 +89,18 @@ function ask(type: number, answerType: number, attributes: readonly Buffer[]): B
 export const rulesetGeneration = (): number | undefined =>
   find(ask(NFT_MSG.getGen, NFT_MSG.newGen, []), NFTA.genId)?.readUInt32BE();
 
-/** Of a named counter in a table of the family `ip`. Undefined if there is none, or the kernel does not tell. */
-export function countedPackets(table: string, counter: string): number | undefined {
-  const object = ask(NFT_MSG.getObj, NFT_MSG.newObj, [
-    attribute(NFTA.objTable, Buffer.from(`${table}\0`)),
-    attribute(NFTA.objName, Buffer.from(`${counter}\0`)),
-    attribute(NFTA.objType, NFT_OBJECT_COUNTER),
-  ]);
+/** Of a named counter. Undefined if there is none, or the kernel does not tell. */
+export function countedPackets(table: string, counter: string, family?: Family): number | undefined {
+  const object = ask(
+    NFT_MSG.getObj,
+    NFT_MSG.newObj,
+    [
+      attribute(NFTA.objTable, Buffer.from(`${table}\0`)),
+      attribute(NFTA.objName, Buffer.from(`${counter}\0`)),
+      attribute(NFTA.objType, NFT_OBJECT_COUNTER),
+    ],
+    family,
+  );
   const packets = find(find(object, NFTA.objData), NFTA.counterPackets);
   return packets && Number(packets.readBigUInt64BE());
 }

@@ -9,6 +9,7 @@ const PACKAGES = {
   ip: 'iproute2',
   bridge: 'iproute2',
   ss: 'iproute2',
+  tc: 'iproute2',
   nft: 'nftables',
   iptables: 'iptables',
   'iptables-save': 'iptables',
@@ -53,7 +54,7 @@ export async function run(program: Program, args: readonly string[], input?: str
 }
 
 /** Runs every line, also after one has failed. */
-export const batch = (program: 'ip' | 'bridge', lines: readonly string[]): Promise<string> =>
+export const batch = (program: 'ip' | 'bridge' | 'tc', lines: readonly string[]): Promise<string> =>
   run(program, ['-force', '-batch', '-'], lines.join('\n'));
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));

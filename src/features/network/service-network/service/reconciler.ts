@@ -21,7 +21,9 @@ import { configOf, vipOf } from '../core/records.ts';
 import type { Ruleset } from '../core/ruleset.ts';
 import { buildRules } from '../core/rules.ts';
 import { isWithheld } from '../core/withheld.ts';
+import { ENCRYPTION_VERSION } from '../model.ts';
 import type { ClosedPort } from '../schemas.ts';
+import { BridgePorts } from './bridge-ports.ts';
 import { networkChecks } from './checks.ts';
 import { coalesce } from '#driver/coalesce.ts';
 import { forgetUntranslatedUdp, rebalanceUdp, resetConnections } from './connections.ts';
@@ -29,6 +31,7 @@ import { ClientRouting } from './client-routing.ts';
 import { ContainerAddresses } from './container-addresses.ts';
 import { DnsRedirect } from './dns-redirect.ts';
 import { DockerNetworks } from './docker-networks.ts';
+import { encryptionCheck } from './encryption.ts';
 import { EngineResolver } from './engine-resolver.ts';
 import { NftTable } from './firewall.ts';
 import { deviceFor } from './floating-address.ts';
@@ -72,6 +75,7 @@ export class Reconciler {
   readonly #ingress = new IngressPorts();
   readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
   readonly #engineResolver: EngineResolver;
+  readonly #bridgePorts: BridgePorts;
   readonly #dockerNetworks: DockerNetworks;
   readonly #addresses = new ContainerAddresses();
   #replicas: readonly ServiceReplica[];
@@ -97,6 +101,10 @@ export class Reconciler {
     this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
     this.#engineResolver = new EngineResolver(this.#link.bridge);
     const topology = (): Topology | undefined => this.#topology();
+    // A peer that is rolled back to an earlier release would neither mark packets nor free addresses.
+    this.#bridgePorts = new BridgePorts(this.#link.bridge, () =>
+      !this.#isStopped && clusterSupports(ctx.driver.peer.state(), ENCRYPTION_VERSION) ? topology() : undefined,
+    );
     this.#dockerNetworks = new DockerNetworks(ctx, {
       topology,
       allocate: async (subnet) =>
@@ -112,6 +120,7 @@ export class Reconciler {
     this.checks = [
       this.#clients.check,
       ...this.#localChecks(),
+      encryptionCheck(ctx, this.#syncLink),
       ...pathChecks(ctx, this.#paths, topology),
       forwardingCheck(topology, () => this.#table.probeCounts()),
     ];
@@ -334,6 +343,8 @@ export class Reconciler {
     this.#save().catch((error: unknown) => this.#ctx.log.debug({ error: messageOf(error) }, 'network view not saved'));
     this.#reportProblems();
     void this.#syncHostnames();
+    if (this.#hasAppliedRules)
+      void this.#bridgePorts.sync(this.#localReplicas().flatMap(({ address }) => address ?? []));
   });
 
   /** Has its own queue, because it asks the engine. */
@@ -384,7 +395,7 @@ export class Reconciler {
       clientPaths: this.#clients.paths(topology, services),
     });
     this.#sets = rules.sets;
-    await this.#table.apply(rules);
+    await Promise.all([this.#bridgePorts.write(), this.#table.apply(rules)]);
     this.#hasAppliedRules = true;
     this.#routed = { all, ready };
     const gone = [...before.all].filter((address) => !all.has(address));
@@ -427,6 +438,7 @@ export class Reconciler {
       ...this.#floating.problems(),
       ...this.#ingress.problems,
       ...this.#engineResolver.problems,
+      ...this.#bridgePorts.problems,
       ...this.#dockerNetworks.problems,
     ];
     if (problems.join() === this.problems.join()) return;

@@ -5,6 +5,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { isIpv6 } from '../core/addresses.ts';
 import type { DirectPaths } from '../core/direct-paths.ts';
 import { isReachable } from '../core/directory.ts';
+import { wireguardReport } from '../core/encryption.ts';
 import { isPathBroken } from '../core/faults.ts';
 import { chooseUplink, type HostAddress, type HostRoute } from '../core/links.ts';
 import { configOf, machines } from '../core/records.ts';
@@ -16,6 +17,7 @@ export interface Host {
   readonly addresses: readonly HostAddress[];
   readonly routes: readonly HostRoute[];
   readonly publicKey: string;
+  readonly hasWireguard: boolean;
 }
 
 export const hostsOf = (multiaddrs: readonly string[]): string[] =>
@@ -92,8 +94,16 @@ export function registrationOf(
   const mayForward = clusterSupports(state, BLOCKED_PATHS_VERSION) && configOf(state).transport === 'wireguard';
   const blocked = mayForward && reportBlocked(input, paths, (node) => direct.verdict(node));
   const { publicKey } = host;
+  const wireguard = wireguardReport(state, self, host.hasWireguard);
   return {
     uplink,
-    endpoint: { address, mtu: uplink.mtu, publicKey, ...(paths && { paths }), ...(blocked && { blocked }) },
+    endpoint: {
+      address,
+      mtu: uplink.mtu,
+      publicKey,
+      ...(wireguard && { wireguard }),
+      ...(paths && { paths }),
+      ...(blocked && { blocked }),
+    },
   };
 }

@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
 import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isIpv6 } from '../core/addresses.ts';
@@ -38,7 +39,7 @@ export async function loadKeys(dir: string): Promise<KeyPair> {
 
 export async function hasWireguard({ wireguard }: Names): Promise<boolean> {
   if (!isInstalled('wg')) return false;
-  if (isInstalled('wireguard-go')) return true;
+  if (isInstalled('wireguard-go') || existsSync(`/sys/class/net/${wireguard}`)) return true;
   return !(await attempt('ip', ['-batch', '-'], `link add ${wireguard} type wireguard\nlink del ${wireguard}`)).error;
 }
 
