@@ -1,6 +1,7 @@
 import { probePeer } from '#adapters/libp2p/probe.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { coalesce } from '#driver/coalesce.ts';
+import { backoffMs } from '#model/backoff.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { isLoopback } from '#model/endpoint.ts';
 import { toTaskOrgError } from '#model/errors.ts';
@@ -18,7 +19,7 @@ import { readOwnLinks } from './own-links.ts';
 const CHECK_MS = 5000;
 /** Notices within this time share one check. */
 const DEBOUNCE_MS = 50;
-const PROBES = { atOnce: 4, addresses: 4, againMs: 300_000 } as const;
+const PROBES = { atOnce: 4, addresses: 4, maxPauseMs: 300_000 } as const;
 
 type Contacts = Observation['contacts'];
 
@@ -26,7 +27,7 @@ type Contacts = Observation['contacts'];
 export class SiteReporter {
   readonly #ctx: FeatureContext;
   /** The members that were dialled on a link, and what they listed then. */
-  readonly #probed = new Map<NodeId, { readonly at: number; readonly basis: unknown }>();
+  readonly #probed = new Map<NodeId, { readonly nextAt: number; readonly tries: number; readonly basis: unknown }>();
   #timer: NodeJS.Timeout | undefined;
   #soon: NodeJS.Timeout | undefined;
   #unsubscribe = (): void => {};
@@ -75,12 +76,10 @@ export class SiteReporter {
       const path = transport.pathOf(node);
       return path?.kind === 'direct' ? { node, remoteHost: path.remoteHost, localHost: path.localHost } : [];
     });
-    const probed = await this.#probe(links, connections);
-    const contacts = [...connections, ...probed];
+    const contacts = [...connections, ...(await this.#probe(links, connections))];
     const report = dueReport({ state: driver.peer.state(), self, links, firewall, contacts });
     if (report === undefined || this.#timer === undefined) return;
-    const answer = await driver.propose(reportSite.create({ by: self, at: clock.wall() }, report));
-    if (!answer.ok) for (const { node } of probed) this.#probed.delete(node);
+    await driver.propose(reportSite.create({ by: self, at: clock.wall() }, report));
   }
 
   async #firewall(): Promise<Firewall | undefined> {
@@ -98,7 +97,7 @@ export class SiteReporter {
     const { driver, transport, clock } = this.#ctx;
     const [state, facts, now] = [driver.peer.state(), driver.peer.facts(), clock.mono()];
     const own = facts.get(transport.self)?.addresses.map(hostOf) ?? [];
-    for (const [node, { at }] of this.#probed) if (now - at >= PROBES.againMs) this.#probed.delete(node);
+    for (const node of this.#probed.keys()) if (!state.peers.has(node)) this.#probed.delete(node);
     const targets = [...facts].flatMap(([node, { addresses: listed, incarnation }]) => {
       if (node === transport.self || driver.peer.members().get(node)?.status !== 'alive') return [];
       const remote = connections.find((one) => one.node === node)?.remoteHost ?? '';
@@ -109,12 +108,18 @@ export class SiteReporter {
         (one) => open.some((link) => isOnLink(link, hostOf(one) ?? '')) && !own.includes(hostOf(one)),
       );
       const basis = [addresses, incarnation, open];
-      if (addresses.length === 0 || sameValue(this.#probed.get(node)?.basis, basis)) return [];
-      return { node, basis, addresses: addresses.slice(0, PROBES.addresses) };
+      const last = this.#probed.get(node);
+      const { nextAt = now, tries = 0 } = (sameValue(last?.basis, basis) && last) || {};
+      if (addresses.length === 0 || now < nextAt) return [];
+      return { node, basis, tries, addresses: addresses.slice(0, PROBES.addresses) };
     });
     const reached = await Promise.all(
-      targets.slice(0, PROBES.atOnce).map(async ({ node, basis, addresses }) => {
-        this.#probed.set(node, { at: now, basis });
+      targets.slice(0, PROBES.atOnce).map(async ({ node, basis, tries, addresses }) => {
+        this.#probed.set(node, {
+          nextAt: now + backoffMs(CHECK_MS, PROBES.maxPauseMs, tries),
+          tries: tries + 1,
+          basis,
+        });
         const results = await probePeer(node, addresses);
         return addresses.flatMap((one, i) => (results[i] === 'reached' ? { node, remoteHost: hostOf(one) ?? '' } : []));
       }),
