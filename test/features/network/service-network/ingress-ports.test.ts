@@ -4,6 +4,7 @@ import { connect, createServer } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import type { Service } from '#features/network/service-network/core/directory.ts';
 import { IngressPorts } from '#features/network/service-network/service/ingress-ports.ts';
+import { isRelayedClient } from '#features/network/service-network/service/udp-relay.ts';
 import { listen } from '#services/listeners.ts';
 
 const host = '127.0.0.1';
@@ -82,4 +83,9 @@ test('reports a taken UDP port, and relays datagrams from loopback once it is fr
   client.send('query', port, host);
   const [reply, from] = await once(client, 'message');
   expect([String(reply), from.port, ingress.closed]).toEqual(['re: query', port, []]);
+});
+
+test('relays no IPv4 client that the kernel should have redirected', () => {
+  const clients = ['127.0.0.1', '::ffff:127.0.0.1', '::1', 'fd00::2', '192.0.2.9', '::ffff:192.0.2.9', undefined];
+  expect(clients.filter((one) => isRelayedClient(one))).toEqual(clients.slice(0, 4));
 });

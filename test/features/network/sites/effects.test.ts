@@ -9,14 +9,14 @@ import { buildZone } from '#features/network/dns/core.ts';
 import { routesOn } from '#features/network/https-domains/core/served-routes.ts';
 import { serviceDirectory } from '#features/network/service-network/core.ts';
 import { asPublishedOn, type Firewall } from '#features/network/service-network/core/sites.ts';
-import { unpublishedChains } from '#features/network/service-network/core/unpublished-ports.ts';
+import { buildRules } from '#features/network/service-network/core/rules.ts';
 import { misplacement, publishedOn, publishedOnlyBy, siteWarnings } from '#features/network/sites/core/views.ts';
 import { nodeId } from '#model/ids.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { documentOf } from '#model/task-document-of.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { assign } from '#test/core/state/fixtures.ts';
-import { sampleService, sampleTopology } from '#test/fixtures/network-rules.ts';
+import { sampleInput, sampleService } from '#test/fixtures/network-rules.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
 import { at, DB, twoHomes } from './fixtures.ts';
 
@@ -49,12 +49,7 @@ it('no relay leads past the rules in DOCKER-USER', () => {
 
 it('the host port of a replica that runs at another site already is refused', () => {
   const service = sampleService(0, 1);
-  const chainsOf = (more: object) =>
-    new Map(
-      unpublishedChains(sampleTopology('vxlan'), [
-        [{ ...service, spec: taskSpec({}), ...more }, service.replicas.flatMap(({ address }) => address ?? [])],
-      ]),
-    );
+  const chainsOf = (more: object) => buildRules(sampleInput([{ ...service, spec: taskSpec({}), ...more }])).chains;
   const match = `ip daddr ${service.replicas[0]?.address} tcp dport 8080 goto refuse`;
   expect(chainsOf({}).has('unpublished_forward')).toBe(false);
   for (const hook of ['forward', 'output'])

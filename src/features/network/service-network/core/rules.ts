@@ -12,6 +12,7 @@ import type { Topology } from './links.ts';
 import { addPublishedPorts, type PortsInput } from './published-ports.ts';
 import { balance, type Chain, type Ruleset } from './ruleset.ts';
 import { countingChains, PROBE_COUNTERS } from './forwarding.ts';
+import { unpublishedChains } from './unpublished-ports.ts';
 import { closingChains } from './closed-stacks.ts';
 
 // The nftables table of one cluster on one machine. README.md follows a packet through it.
@@ -50,6 +51,7 @@ export function buildRules(input: RulesInput): Ruleset {
   const addresses = addressesByService(input);
   addIsolation(ruleset, input, addresses);
   for (const [name, chain] of closingChains(input.topology, addresses)) ruleset.chains.set(name, chain);
+  for (const [name, chain] of unpublishedChains(input.topology, addresses)) ruleset.chains.set(name, chain);
   const local = addresses.flatMap(([service, all]) =>
     all.filter((address) => contains(input.topology.subnet, address)).map((address) => ({ ...service, address })),
   );

@@ -11,7 +11,7 @@ import type { Service } from '../core/directory.ts';
 import { portKey } from '../core/published-ports.ts';
 import type { ClosedPort } from '../schemas.ts';
 import { attempt } from './programs.ts';
-import { relayUdp } from './udp-relay.ts';
+import { isRelayedClient, relayUdp } from './udp-relay.ts';
 
 const MAX_RELAYED_CONNECTIONS = 1024;
 
@@ -118,6 +118,7 @@ async function relayTcp(initial: IngressPort): Promise<Listener<IngressPort>> {
   let target = initial;
   const options = { allowHalfOpen: true, noDelay: true };
   const server = createServer(options, (client) => {
+    if (!isRelayedClient(client.remoteAddress)) return void client.destroy();
     const localAddress = sourceFor(target, client.remoteAddress);
     relay(client, connect({ ...options, host: target.vip, port: target.container, localAddress }));
   });

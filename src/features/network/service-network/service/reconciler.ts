@@ -146,7 +146,7 @@ export class Reconciler {
       this.#changed();
     if (notice.type === 'tasks-changed') void this.#dockerNetworks.sync();
     if (notice.type !== 'records-changed') return;
-    if (notice.keys === 'all' || notice.keys.some((key) => /^(network-relayed|stack-closed)/.test(key)))
+    if (notice.keys === 'all' || notice.keys.some((key) => /^(network-relayed|site-|stack-closed)/.test(key)))
       this.#changed();
     if (
       notice.keys === 'all' ||

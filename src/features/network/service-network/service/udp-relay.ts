@@ -4,6 +4,12 @@ import { type Endpoint, isLoopback } from '#model/endpoint.ts';
 const MAX_FLOWS = 1024;
 const IDLE_MS = 30_000;
 
+/** The kernel redirects other IPv4 clients. One that arrives before its rule is in place has not passed DOCKER-USER. */
+export function isRelayedClient(address = ''): boolean {
+  const plain = address.replace(/^::ffff:/, '');
+  return isLoopback(plain) || plain.includes(':');
+}
+
 /**
  * Passes the datagrams that `server` gets from loopback or over IPv6 on to `target`, and the replies back. The kernel cannot redirect those, and
  * a machine may use its own published DNS server. At the limit, the least recently used flow ends.
@@ -35,7 +41,7 @@ export function relayUdp(
     return { socket, timer };
   };
   server.on('message', (datagram, client) => {
-    if (!(isLoopback(client.address) || client.family === 'IPv6') || client.port === 0) return;
+    if (!isRelayedClient(client.address) || client.port === 0) return;
     const key = `${client.address}:${client.port}`;
     const flow = flows.get(key) ?? open(key, client);
     flows.delete(key);
