@@ -300,6 +300,7 @@ describe('no decision reads a message', () => {
     /^src\/features\/compute\/code-runs\/sandbox-check\.ts$/, // bubblewrap
     /^src\/features\/network\/service-network\/service\/firewall\.ts$/, // nft
     /^src\/features\/network\/sites\/core\/closings\.ts$/, // the decisions of 0.8.0
+    /^src\/features\/network\/service-network\/core\/configured-transport\.ts$/, // the events of 0.8.0
   ];
 
   it('in the source', () => {

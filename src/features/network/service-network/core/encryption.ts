@@ -15,10 +15,6 @@ export const hasFallenBack = (state: ClusterState): boolean =>
   configOf(state).transport === 'vxlan' &&
   configs.get(state, CHOSEN_ID) === undefined;
 
-/** Earlier releases left no other record of `network configure --transport` than this event. */
-export const wasTransportConfigured = ({ events }: ClusterState): boolean =>
-  events.some(({ type, message }) => type === 'network.configured' && /\btransport\b/.test(message));
-
 /**
  * The `wireguard` of a machine's registration. One that has had a tunnel never registers that it lacks one, because that could draw
  * all containers to it.

@@ -1,7 +1,8 @@
 import type { MachineCheck } from '#ports/machine-check.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { wasTransportConfigured } from '../core/configured-transport.ts';
 import { isReachable } from '../core/directory.ts';
-import { canEncrypt, hasFallenBack, judgeEncryption, wasTransportConfigured } from '../core/encryption.ts';
+import { canEncrypt, hasFallenBack, judgeEncryption } from '../core/encryption.ts';
 import type { Names } from '../core/links.ts';
 import { configOf } from '../core/records.ts';
 import type { Transport } from '../model.ts';
