@@ -35,7 +35,7 @@ export function readPorts(entries: TaskDocument['ports'], runtime: TaskSpec['run
 }
 
 function readLongForm(entry: Extract<NonNullable<TaskDocument['ports']>[number], object>): Port {
-  const { mode, everyMachine, inherited, ...port } = entry;
+  const { mode, everyMachine, inherited, explicit, ...port } = entry;
   return {
     host: 0,
     protocol: 'tcp',
@@ -43,6 +43,7 @@ function readLongForm(entry: Extract<NonNullable<TaskDocument['ports']>[number],
     ...(mode === 'ingress' && { mode }),
     ...(everyMachine && { everyMachine }),
     ...(inherited && { inherited }),
+    ...(explicit && { explicit }),
   };
 }
 

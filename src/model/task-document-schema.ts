@@ -47,6 +47,9 @@ const Port = Type.Union(
         everyMachine: Type.Optional(
           Type.Boolean({ description: 'With a loopback hostIp: answers at that address on every machine.' }),
         ),
+        explicit: Type.Optional(
+          Type.Boolean({ description: "An adopted stack's file asks for everyMachine. Set by compose up." }),
+        ),
         family: Type.Optional(
           OneOf(['ipv4', 'ipv6', 'both'], 'Without hostIp: answers at all addresses of this kind.'),
         ),

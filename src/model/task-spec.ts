@@ -85,6 +85,8 @@ export const PortSpec = Closed({
   family: Type.Optional(Type.Enum(['ipv4', 'ipv6', 'both'])),
   /** `hostIp` or `family` is the default of its network or engine. */
   inherited: Type.Optional(Type.Literal(true)),
+  /** The owner of an adopted stack has asked for `everyMachine`, which is otherwise limited there. Since version 15. */
+  explicit: Type.Optional(Type.Literal(true)),
 });
 export const VolumeMount = Closed({
   name: Type.String({ pattern: NAME_PATTERN }),

@@ -33,6 +33,27 @@ it('a machine of another site has only the loopback ports of a task in its direc
   expect([portsOn('b'), portsOn('vm')]).toEqual([[5432, 80], [80]]);
 });
 
+it("an adopted stack's loopback port answers only where its programs are, unless its file asks for more", () => {
+  const { state, run, up, submit } = twoHomes();
+  const port = { ...HOST_PORT, hostIp: '127.0.0.1', everyMachine: true } as const;
+  up('shop', 'a', { db: { ...DB, ports: [port, { ...port, host: 81, explicit: true }] } });
+  const adoption = { phase: 'adopted', attempt: '', node: nodeId('a'), at: 0, choices: {} };
+  const openOn = (host: number, isAdopted = true) =>
+    [...state.peers.keys()].filter((self) => {
+      const seen = { ...state, tables: new Map(state.tables) };
+      if (isAdopted) seen.tables.set('adoption', new Map([['shop', adoption]]));
+      const services = serviceDirectory({ self, state: seen, facts: new Map(), members: new Map() });
+      return services.some(({ spec }) => spec.ports.some((one) => one.host === host));
+    });
+  const all = ['vm', 'a', 'b', 'x'];
+  expect([openOn(80), openOn(81), openOn(80, false)]).toEqual([['a'], all, all]);
+  run(assign(taskNamed(state, 'shop-db')?.id ?? expect.unreachable(), 0, 1, 'x'));
+  expect(openOn(80)).toEqual(['a', 'x']);
+  submit('hub', 'a', { runtime: 'docker', image: 'hub', networks: [{ name: 'host', aliases: [] }] });
+  run(assign(taskNamed(state, 'hub')?.id ?? expect.unreachable(), 0, 1, 'b'));
+  expect(openOn(80)).toEqual(['a', 'b', 'x']);
+});
+
 it('no relay leads past the rules in DOCKER-USER', () => {
   const cluster = twoHomes();
   cluster.up('shop', 'a', { db: DB });

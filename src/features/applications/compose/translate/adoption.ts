@@ -13,7 +13,6 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
   const { priority } = choices;
   const backup = model['x-task-org']?.backup ?? undefined;
   const defaults = {
-    loopbackOnEveryMachine: true,
     ...(choices.replication && (backup === undefined || asksForBackup(backup)) && { replication: 'sync' }),
     ...(priority && { priority }),
   };

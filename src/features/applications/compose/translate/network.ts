@@ -78,7 +78,10 @@ const linkAliases = ({ allServices }: Project, name: string): string[] =>
 
 function portsOf(project: Project, name: string, service: Service): unknown[] {
   const { diagnostics, model } = project;
-  const everyMachine = service['x-task-org']?.loopbackOnEveryMachine ?? model['x-task-org']?.loopbackOnEveryMachine;
+  const asked = service['x-task-org']?.loopbackOnEveryMachine ?? model['x-task-org']?.loopbackOnEveryMachine;
+  // The programs on the machine of an adopted project keep their way to it when it moves.
+  const isAdopted = project.choices !== undefined;
+  const everyMachine = asked ?? isAdopted;
   // The owner asks for a floating address so that the LAN reaches the ports.
   const defaults = service['x-task-org']?.address === undefined ? defaultAddresses(project, name, service) : [];
   const ports = new Map<string, Record<string, unknown>>();
@@ -99,7 +102,7 @@ function portsOf(project: Project, name: string, service: Service): unknown[] {
         const kinds = earlier === undefined || earlier.family === family ? family : 'both';
         ports.set(key, { ...fields, mode: host === 0 ? 'host' : mode, ...(kinds && { family: kinds }) });
       } else if (everyMachine && canAnswerOnEveryMachine({ host, hostIp }))
-        ports.set(key, { ...fields, hostIp, everyMachine });
+        ports.set(key, { ...fields, hostIp, everyMachine, ...(asked && isAdopted && { explicit: true }) });
       else {
         warn(`with the address ${hostIp}, it answers only on the machine that runs the service`);
         ports.set(key, { ...fields, hostIp });

@@ -9,6 +9,7 @@ import type { NodeId, TaskId } from '#model/ids.ts';
 import { networksOf } from '#model/task-network.ts';
 import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
 import { viaMachinePorts, viaServiceNetwork } from './faults.ts';
+import { withLoopbackPortsOn } from './loopback-ports.ts';
 import { vipOf } from './records.ts';
 import { asPublishedOn } from './sites.ts';
 import { withoutWithheldAddress } from './withheld.ts';
@@ -113,7 +114,13 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       ...asPublishedOn(
         state,
         input.self,
-        withoutUnadoptedPorts(state, withoutWithheldAddress(state, isClosed ? { ...spec, ports: [] } : spec)),
+        withoutUnadoptedPorts(
+          state,
+          withoutWithheldAddress(
+            state,
+            isClosed ? { ...spec, ports: [] } : withLoopbackPortsOn(state, input.self, spec),
+          ),
+        ),
       ),
       ...(isClosed && { isClosed }),
       ...(isClosed && isOffline(state, spec) && { isOffline: true }),
