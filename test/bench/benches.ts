@@ -37,6 +37,7 @@ import { benchJobs, JOBS_PARTS } from './jobs.ts';
 import { benchLiveFolder } from './live-folder.ts';
 import { benchLogs } from './logs.ts';
 import { benchOffsite, OFFSITE_PARTS } from './offsite.ts';
+import { benchForwardedClients } from './forwarded-clients.ts';
 import { benchNetwork } from './network.ts';
 import { benchTelemetry } from './telemetry.ts';
 import { benchTwoMachines } from './two-machines.ts';
@@ -178,6 +179,15 @@ export const BENCHES: ReadonlyMap<
       run: benchReplication,
       trials: 3,
       parts: REPLICATION_PARTS,
+    },
+  ],
+  [
+    'forwarded-clients',
+    {
+      about:
+        'a client that enters at another machine, with its address kept (against the same path with it translated)',
+      run: benchForwardedClients,
+      trials: 7,
     },
   ],
   [
