@@ -15,7 +15,11 @@ function hasClientsOf(state: ClusterState, node: NodeId, own: TaskSpec): boolean
   if (origin === undefined || origin === node) return true;
   const isClient = (spec: TaskSpec): boolean =>
     spec.name === own.name || (spec.runtime === 'docker' && networkMode(spec) === 'host' && originOf(spec) === origin);
-  return state.tasks.values().some(({ spec, slots }) => slots.some((slot) => slot.node === node) && isClient(spec));
+  return state.tasks
+    .values()
+    .some(
+      ({ spec, slots }) => slots.some((slot) => 'node' in slot.state && slot.state.node === node) && isClient(spec),
+    );
 }
 
 /** The spec without the loopback ports that `node` does not open. */
