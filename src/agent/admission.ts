@@ -1,6 +1,9 @@
 import type { KnownPeer } from '#core/peer/topology.ts';
+import { KEYLESS_WITNESS_VERSION } from '#core/state/witness.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
 import { configOf } from '#features/network/service-network/core.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { type NodeId, wallMs } from '#model/ids.ts';
 import { encodeToken } from '#model/token.ts';
 import type { JoinGrant, JoinRequest } from '#ports/transport.ts';
@@ -47,6 +50,13 @@ export function createAdmission(driver: PeerDriver, adapters: AgentAdapters, ann
     },
     admit: async (request) => {
       const { from, name, addresses, labels, priority, witness, invitationId } = request;
+      const { dataKeys } = credentials.current();
+      // Before the invitation is used. The error is retryable, so the joiner asks the next member.
+      if (!witness && dataKeys.length === 0)
+        throw new TaskOrgError('busy', 'the only member that answered is a witness, which has no data key to give', {
+          retryable: true,
+          hint: 'name another member with --join-address',
+        });
       const peer = { nodeId: from, name, addresses, labels, priority, witness, availability: 'active' as const };
       expectOk(
         await driver.propose({ type: 'peer.admit', by: self, at: clock.wall(), peer, invitationId }),
@@ -62,7 +72,7 @@ export function createAdmission(driver: PeerDriver, adapters: AgentAdapters, ann
       return {
         clusterId: now.clusterId,
         secret: now.secrets[0] as Uint8Array,
-        dataKeys: now.dataKeys,
+        dataKeys: witness && clusterSupports(driver.peer.state(), KEYLESS_WITNESS_VERSION) ? [] : dataKeys,
         peers: [own(), ...known],
       };
     },

@@ -54,8 +54,13 @@ export function createCredentialStore(
     /** Those of `current()`, which a joiner gets, and those of rotations. The array grows in place. */
     dataKeys: ring.keys,
     founded: (): void => save({ ...credentials, founding: false }),
+    deleteDataKeys(): void {
+      ring.clear();
+      save({ ...credentials, dataKeys: [] });
+    },
     refresh(state: ClusterState): void {
-      for (const { number, sealedKey } of rotationsOf(state).slice(ring.keys.length - initial.dataKeys.length))
+      const rotations = ring.keys.length === 0 ? [] : rotationsOf(state);
+      for (const { number, sealedKey } of rotations.slice(ring.keys.length - initial.dataKeys.length))
         ring.add(decrypt(ring.keys, keyContext(number), sealedKey));
       options.transport.setClusterVersion(clusterVersion(state));
       options.transport.setInvitations(

@@ -23,6 +23,7 @@ import { FAST_PORT_VERSION, FastConnections } from '#services/fast/fast-connecti
 import { fastListen } from '#services/fast/fast-port.ts';
 import { createFeatureServices, type FeatureServices } from '#features/services.ts';
 import { logLimitations } from './limitations.ts';
+import { createKeyDeletion, withRole } from './witness.ts';
 
 // Composition root of the agent: builds the parts, starts them, stops them. No rule of the system is decided here.
 
@@ -39,7 +40,7 @@ export async function startAgent(
   argv: readonly string[],
   env: Readonly<Record<string, string | undefined>>,
 ): Promise<Agent> {
-  const loaded = loadSettings(argv, env);
+  const loaded = await withRole(loadSettings(argv, env));
   const { settings, dataDir } = loaded;
   const name = settings.name === '' ? hostname().split('.')[0] || 'node' : settings.name;
   const log = createAgentLog(settings.logLevel, { node: name });
@@ -135,6 +136,14 @@ export async function startAgent(
     log,
     onHostChanged,
   });
+  const keyDeletion = createKeyDeletion({
+    isAskedFor: settings.witness,
+    driver: peer.driver,
+    adapters,
+    onHostChanged,
+    log,
+  });
+  features = { ...features, all: [...features.all, keyDeletion] };
   created.resolve(features);
   const others = await startPeerServices({
     announce: settings.announce,

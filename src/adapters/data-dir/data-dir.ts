@@ -15,6 +15,7 @@ export interface ClusterCredentials {
   readonly clusterId: ClusterId;
   /** Newest first; the older ones still admit peers on the allow-list that missed a rotation. */
   readonly secrets: readonly Uint8Array[];
+  /** Empty on a witness. */
   readonly dataKeys: readonly Uint8Array[];
   /** True for the peer that made the cluster and has not yet committed its first record. */
   readonly founding: boolean;
@@ -29,7 +30,7 @@ const Stored = Compile(
   Type.Object({
     clusterId: Type.String({ minLength: 1, maxLength: 128 }),
     secrets: Type.Array(Type.String({ pattern: '^[A-Za-z0-9_-]{43}$' }), { minItems: 1, maxItems: SECRETS_KEPT }),
-    dataKeys: Type.Array(Type.String({ pattern: '^[A-Za-z0-9_-]{43}$' }), { minItems: 1 }),
+    dataKeys: Type.Array(Type.String({ pattern: '^[A-Za-z0-9_-]{43}$' })),
     founding: Type.Boolean(),
     seeds: Type.Array(Type.Object({ id: Type.String(), addresses: Type.Array(Type.String()) })),
   }),

@@ -12,6 +12,7 @@ import {
   type VoterCandidate,
 } from '../consensus/voters.ts';
 import { hasQueuedStarts } from '../starts/start-times.ts';
+import { isWitness } from '../state/witness.ts';
 import { choosePair, type VoterChange } from './pair.ts';
 import type { MasterConfig } from './config.ts';
 import { areApart, areRelayed, followsMaster } from './reach.ts';
@@ -24,8 +25,12 @@ import type { MasterContext, MasterEffect } from './types.ts';
 
 type Known = Pick<MasterContext, 'state' | 'facts' | 'members'>;
 
+/** Below that of any priority. Some of a master's work needs the data key. */
+const WITNESS_RANK = -(2 ** 31);
+
 /** Bully rank as one number: configured priority, then cores times memory. `ranked` breaks ties. */
 function rankOf({ state, facts: all }: Known, { nodeId, priority }: PeerRecord): number {
+  if (isWitness(state, nodeId)) return WITNESS_RANK;
   const facts = all.get(nodeId);
   if (facts === undefined || facts.witness) return priority * 2 ** 20;
   const { cpus, memoryBytes } = facts.resources;
@@ -182,7 +187,8 @@ export function createLeadership(config: MasterConfig): Leadership {
       .map((id) => {
         const peer = ctx.state.peers.get(id) as PeerRecord;
         const [apart, relayed] = [anyMember(ctx, self, id, areApart), anyMember(ctx, self, id, areRelayed)];
-        return { id, apart: Number(apart), priority: peer.priority, relayed: Number(relayed), rank: rankOf(ctx, peer) };
+        const priority = isWitness(ctx.state, id) ? WITNESS_RANK : peer.priority;
+        return { id, apart: Number(apart), priority, relayed: Number(relayed), rank: rankOf(ctx, peer) };
       })
       .sort(
         (a, b) =>

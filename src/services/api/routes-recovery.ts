@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { newestKey } from '#storage/chunks/key-ring.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { fields, flag, route, type Routes } from './openapi.ts';
@@ -50,6 +51,8 @@ export function recoveryRoutes(app: Routes, ctx: ApiContext): void {
         await proposeOrThrow(ctx, 'recover', { type: 'cluster.account', nodes: dead, how: 'named dead' });
         return { epoch: cluster.epoch, started: false };
       }
+      // The recovered cluster would have no data key.
+      newestKey(ctx.dataKeys);
       const { epoch } = await ctx.recover(dead);
       return { epoch, started: true };
     },

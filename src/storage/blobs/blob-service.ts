@@ -23,7 +23,8 @@ export function createBlobService(deps: BlobDeps): BlobService {
   const { peer, store, trees, exchange, log } = deps;
   const users: BlobUser[] = [];
   const leases = new SnapshotLeases(deps.leasesFile, deps.clock);
-  const collector = createCollector(deps, () => [leased, ...users, leased]);
+  // A witness that has deleted the data key can read no index, and needs no chunk.
+  const collector = createCollector(deps, () => (deps.dataKeys?.length === 0 ? [] : [leased, ...users, leased]));
   const space = new SpaceKeeper({ ...deps, dataDir: dirname(deps.scratchDir), collector });
   const large = createLargeSnapshots(deps, leases, space);
   const reachable = (ids: Iterable<NodeId>): NodeId[] =>

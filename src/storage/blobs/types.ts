@@ -147,6 +147,7 @@ export interface BlobDeps {
   readonly peer: Pick<Peer, 'self' | 'state' | 'members' | 'facts'>;
   /** Resolves with whether the local records include every commit made before the call. */
   readonly isCurrent: () => Promise<boolean>;
+  readonly dataKeys?: readonly Uint8Array[];
   readonly store: ChunkStore;
   readonly trees: DataTrees;
   readonly exchange: ChunkExchange;

@@ -1,6 +1,6 @@
 import { hkdfSync } from 'node:crypto';
 import { LIMITS } from '#model/limits.ts';
-import { derivedFrom } from './key-ring.ts';
+import { derivedFrom, newestKey } from './key-ring.ts';
 
 // Content-defined chunking: FastCDC (Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for Data
 // Deduplication", USENIX ATC 2016), sections 3.2 (gear hash), 3.4 (no cut below the minimum) and 3.5 (normalized chunking, level
@@ -31,7 +31,7 @@ const BUFFER_CHUNKS = 4;
 
 /** Follows the newest data key. */
 export const chunkerFor = (dataKeys: readonly Uint8Array[]): (() => Chunker) =>
-  derivedFrom(dataKeys, ([key]) => new Chunker(key as Uint8Array));
+  derivedFrom(dataKeys, (keys) => new Chunker(newestKey(keys)));
 
 export class Chunker {
   readonly #gear: Int32Array;

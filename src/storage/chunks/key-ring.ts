@@ -1,6 +1,7 @@
+import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 
-// An agent's data keys are views of one shared buffer, which only grows: u32 count | keys, oldest first. A worker thread gets a copy
+// An agent's data keys are views of one shared buffer: u32 count | keys, oldest first. A worker thread gets a copy
 // of the list when it starts, and finds later keys through that buffer.
 
 /** Newest first. */
@@ -12,6 +13,14 @@ const KEY_BYTES = 32;
 const countIn = (memory: SharedArrayBuffer): Int32Array => new Int32Array(memory, 0, 1);
 const keyAt = (memory: SharedArrayBuffer, index: number): Uint8Array =>
   new Uint8Array(memory, COUNT_BYTES + index * KEY_BYTES, KEY_BYTES);
+
+/** Throws refused on a witness, whose ring is empty. Call it before anything that needs a key. */
+export function newestKey([key]: Keys): Uint8Array {
+  if (key !== undefined) return key;
+  throw new TaskOrgError('refused', 'this needs the data key, which a witness does not have', {
+    hint: 'use a machine that is not a witness',
+  });
+}
 
 export class KeyRing {
   readonly #memory = new SharedArrayBuffer(COUNT_BYTES + LIMITS.dataKeys * KEY_BYTES);
@@ -31,9 +40,15 @@ export class KeyRing {
     shared.set(key);
     Atomics.store(countIn(this.#memory), 0, this.#keys.unshift(shared));
   }
+
+  /** For good: no key may be added afterwards. */
+  clear(): void {
+    Atomics.store(countIn(this.#memory), 0, 0);
+    for (const key of this.#keys.splice(0)) key.fill(0);
+  }
 }
 
-/** Returns a function that gives what `derive` makes of the keys. If they are a ring's, it is made again whenever the ring has grown. */
+/** Returns a function that gives what `derive` makes of the keys. If they are a ring's, it is made again whenever the ring has changed. */
 export function derivedFrom<T>(keys: Keys, derive: (keys: Keys) => T): () => T {
   const memory = keys[0]?.buffer;
   let latest: { readonly count: number; readonly value: T } | undefined;

@@ -5,7 +5,7 @@ import { chunkDigest, chunkIdOf, DIGEST_BYTES } from '#model/chunk-id.ts';
 import type { StoredChunk } from '#ports/chunks.ts';
 import { gmac } from './gmac.ts';
 import type { StoreHost } from './host.ts';
-import { derivedFrom } from './key-ring.ts';
+import { derivedFrom, newestKey } from './key-ring.ts';
 import { storeError } from './layout.ts';
 
 // A cache from plain bytes to the id they were last stored under. An id is the hash of the sealed bytes, so without this cache a
@@ -33,10 +33,8 @@ export class KnownChunks {
   /** Only the newest data key counts, so a rotation empties the cache. */
   constructor(host: StoreHost, path: string, dataKeys: readonly Uint8Array[]) {
     this.#host = host;
-    this.#keys = derivedFrom(dataKeys, ([key]) => {
-      const secret = createHmac('sha256', key as Uint8Array)
-        .update('task-org known chunks v1')
-        .digest();
+    this.#keys = derivedFrom(dataKeys, (keys) => {
+      const secret = createHmac('sha256', newestKey(keys)).update('task-org known chunks v1').digest();
       return { secret, fingerprintKey: createSecretKey(secret) };
     });
     try {

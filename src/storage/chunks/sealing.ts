@@ -3,7 +3,7 @@ import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { free } from './free.ts';
-import { derivedFrom } from './key-ring.ts';
+import { derivedFrom, newestKey } from './key-ring.ts';
 
 // Sealing compresses and encrypts a chunk into its stored form, which is the same on disk and on the wire:
 //   u8 version | u8 codec | u32 plain length, big endian | 8 bytes key id | 32 bytes content tag | ciphertext | 16 bytes GCM tag
@@ -58,9 +58,8 @@ export class Sealing {
 
   /** Newest first. */
   constructor(dataKeys: readonly Uint8Array[]) {
-    if (dataKeys.length === 0) throw new RangeError('there must be a data key');
     this.#keys = derivedFrom(dataKeys, (keys) =>
-      keys.map((key) => ({
+      [newestKey(keys), ...keys.slice(1)].map((key) => ({
         id: derive(key, 'task-org chunk key id v1').subarray(0, KEY_ID_BYTES),
         contentKey: createSecretKey(derive(key, 'task-org chunk content v1')),
         sealKey: createSecretKey(derive(key, 'task-org chunk seal v1')),

@@ -1,6 +1,7 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Type } from 'typebox';
+import { isMasterWithKey } from '#services/master-with-key.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import { ignoreEnoent } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -56,7 +57,7 @@ export function createGitService(ctx: FeatureContext, volumes: VolumeTransfers, 
 
   async function tick(api: ApiContext): Promise<void> {
     const names = [...repositories.all(peer.state()).keys()];
-    const followed = peer.leader() === peer.self ? names : [];
+    const followed = isMasterWithKey(api) ? names : [];
     for (const [name, follower] of followers)
       if (!followed.includes(name) && followers.delete(name)) await follower.stop();
     await removeClones(names);

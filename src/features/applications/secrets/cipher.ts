@@ -1,5 +1,6 @@
 import { createCipheriv, createDecipheriv, createHmac, hkdfSync } from 'node:crypto';
 import { TaskOrgError } from '#model/errors.ts';
+import { newestKey } from '#storage/chunks/key-ring.ts';
 
 // Deterministic authenticated encryption: nonce | AES-256-GCM | tag, with an HMAC of context and value as the nonce. See README.md.
 
@@ -16,7 +17,7 @@ const subkey = (key: Uint8Array, purpose: string): Buffer =>
 
 /** Keyed, so that it cannot be used to test guesses of the value. */
 export const fingerprint = (keys: Keys, context: string, value: Uint8Array): Buffer =>
-  createHmac('sha256', subkey(keys[0] as Uint8Array, 'nonce'))
+  createHmac('sha256', subkey(newestKey(keys), 'nonce'))
     .update(`${context}\0`)
     .update(value)
     .digest();
@@ -24,14 +25,12 @@ export const fingerprint = (keys: Keys, context: string, value: Uint8Array): Buf
 /** `context` names the value; it decrypts under no other name. */
 export function encrypt(keys: Keys, context: string, value: Uint8Array): Uint8Array {
   const nonce = fingerprint(keys, context, value).subarray(0, NONCE_BYTES);
-  const cipher = createCipheriv('aes-256-gcm', subkey(keys[0] as Uint8Array, 'cipher'), nonce).setAAD(
-    Buffer.from(context),
-  );
+  const cipher = createCipheriv('aes-256-gcm', subkey(newestKey(keys), 'cipher'), nonce).setAAD(Buffer.from(context));
   return new Uint8Array(Buffer.concat([nonce, cipher.update(value), cipher.final(), cipher.getAuthTag()]));
 }
 
 export function decrypt(keys: Keys, context: string, sealed: Uint8Array): Buffer {
-  for (const key of keys)
+  for (const key of [newestKey(keys), ...keys.slice(1)])
     try {
       const decipher = createDecipheriv('aes-256-gcm', subkey(key, 'cipher'), sealed.subarray(0, NONCE_BYTES), {
         authTagLength: TAG_BYTES,
@@ -59,7 +58,7 @@ export const openEnv = (keys: Keys, stack: string, env: Env): Record<string, str
   );
 
 /** The keys as they were after each rotation, the present ones first. */
-export const keyHistory = (keys: Keys): Keys[] => keys.map((_, i) => keys.slice(i));
+export const keyHistory = (keys: Keys): Keys[] => [keys, ...keys.slice(1).map((_, i) => keys.slice(i + 1))];
 
 /**
  * Idempotent, so a stored spec can be submitted again. A value that `stored` has already keeps its ciphertext, so that a rotation

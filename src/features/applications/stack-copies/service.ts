@@ -1,3 +1,4 @@
+import { isMasterWithKey } from '#services/master-with-key.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
@@ -38,7 +39,7 @@ export function createStackCopyService(ctx: FeatureContext, deps: Omit<CopyConte
   /** Polls while a check is pending, because a change of master does not change the records. */
   function follow(api: ApiContext): void {
     const pending = pendingChecks.all(peer.state());
-    const isMaster = !isStopped && peer.leader() === peer.self;
+    const isMaster = !isStopped && isMasterWithKey(api);
     timer = pending.size > 0 && !isStopped ? setTimeout(follow, POLL_MS, api).unref() : undefined;
     if (running !== undefined && !(isMaster && pending.get(running.stack)?.id === running.id)) running.stop.abort();
     // Somebody waits for a check that is not scheduled.

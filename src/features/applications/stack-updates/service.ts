@@ -1,4 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { isMasterWithKey } from '#services/master-with-key.ts';
 import { watchClocks } from '#core/expiry.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -48,7 +49,7 @@ export function createStackUpdateService(
   function follow(api: ApiContext): void {
     const updates = signal.aborted ? [] : [...activeUpdates.all(peer.state())];
     timer = updates.length > 0 ? setTimeout(follow, POLL_MS, api).unref() : undefined;
-    for (const [stack, update] of peer.leader() === peer.self ? updates : []) {
+    for (const [stack, update] of isMasterWithKey(api) ? updates : []) {
       if (busy.has(stack) || !hasWork(update)) continue;
       busy.add(stack);
       void import('./service/runner.ts')

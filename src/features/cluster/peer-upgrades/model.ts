@@ -77,3 +77,6 @@ export const UpgradeView = Type.Object({
   ),
 });
 export type UpgradeView = Static<typeof UpgradeView>;
+
+/** A stream of a release's plain file, for a witness. */
+export const METHOD_FILE = 'upgrade.file';

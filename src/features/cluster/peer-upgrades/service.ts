@@ -3,6 +3,7 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { latestUpgrade, upgradeFiles, upgradeMachines } from './core.ts';
+import { METHOD_FILE } from './model.ts';
 import { answerInstallation, upgradeRoutes } from './routes.ts';
 
 export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService): FeatureService {
@@ -51,6 +52,10 @@ export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService
     problems,
     routes: (app, api) => upgradeRoutes(app, api, ctx, blobs),
     onRequest: (method) => answerInstallation(ctx, blobs, method),
+    onStream: (_from, method, payload, stream, signal) =>
+      method === METHOD_FILE
+        ? import('./witness-file.ts').then(({ sendFile }) => sendFile(ctx, blobs, payload, stream, signal))
+        : undefined,
     start: () => {
       ctx.notices.subscribe(({ type }) => type === 'records-changed' && follow());
       follow();

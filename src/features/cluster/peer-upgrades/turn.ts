@@ -18,6 +18,7 @@ import { MAX_DETAIL_LENGTH, type Outcome, STORED_FILE } from './model.ts';
 import { describeInstallation, discardRelease, isInstalled, testStart, unpack } from './prepare.ts';
 import { expectSpace, needsOf, unpackedBytes } from './space.ts';
 import { readTrial, trialDir, upgraderFile, writeTrial } from './trial-file.ts';
+import { fetchFile } from './witness-file.ts';
 
 // This machine's part in an upgrade. It goes by the records and the trial file alone, so any agent can continue it.
 
@@ -47,13 +48,15 @@ async function prepare(
     await rm(left, { recursive: true, force: true });
   const archives = stored.holders.includes(ctx.driver.peer.self) ? 1 : 2;
   await expectSpace(ctx, blobs.space, needsOf(ctx, format, archives), signal);
+  const hasKey = ctx.dataKeys.length > 0;
   try {
-    await blobs.get({ root, holders: [...stored.holders, ...machinesIn(state, 'upgraded')] }, signal);
+    if (!hasKey) await fetchFile(ctx, sha256 ?? '', trialDir(ctx.dataDir), signal);
+    else await blobs.get({ root, holders: [...stored.holders, ...machinesIn(state, 'upgraded')] }, signal);
   } catch (error) {
     if (!hasCode(error, 'not_found', 'unreachable', 'timeout')) throw error;
     return { state: 'preparing', detail: `waiting for a machine that has the release: ${(error as Error).message}` };
   }
-  await blobs.trees.restore(root, [{ name: STORED_FILE.part, path: trialDir(ctx.dataDir) }], signal);
+  if (hasKey) await blobs.trees.restore(root, [{ name: STORED_FILE.part, path: trialDir(ctx.dataDir) }], signal);
   const file = join(trialDir(ctx.dataDir), STORED_FILE.name);
   await expectSpace(ctx, blobs.space, needsOf(ctx, format, 0, await unpackedBytes(file, format)), signal);
   const dir = await unpack(file, format, release.id, signal);

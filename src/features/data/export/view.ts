@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { newestKey } from '#storage/chunks/key-ring.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { imagesIn } from '#core/state/image-references.ts';
@@ -140,6 +141,7 @@ function belongsToCopy(state: ClusterState): (record: { key: string; value: unkn
 }
 
 export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs): ExportView {
+  newestKey(ctx.dataKeys);
   const { peer } = ctx.driver;
   const state = peer.state();
   const inScope = [...state.tasks.values()]

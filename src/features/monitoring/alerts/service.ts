@@ -1,9 +1,11 @@
+import { isWitness, keyHolders } from '#core/state/witness.ts';
 import { BACKUP_CHECKS_VERSION } from '#model/backup-checks.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import type { NodeId } from '#model/ids.ts';
 import { NEEDS_VERSION } from '#model/needs.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { quorumOf } from '#services/api/quorum.ts';
-import type { LastLooks } from '#services/api/task-data.ts';
+import { isThere, type LastLooks } from '#services/api/task-data.ts';
 import { look, viewNode, viewTask } from '#services/api/views.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { CapacityView, Shortfall } from '#features/cluster/capacity/model.ts';
@@ -41,7 +43,7 @@ const CHECK_MS = 2000;
 /** Asking for the state of backups costs a request to each machine. */
 const BACKUPS_EVERY_CHECKS = 5;
 
-/** The master sends the alerts. Without a majority, the caretaker of each side does. */
+/** The master sends the alerts. Without a majority, the caretaker of each side does. For a witness, another machine does. */
 export function createAlertService(ctx: FeatureContext, capacity: () => Promise<CapacityView>): FeatureService {
   const {
     driver: { peer },
@@ -55,10 +57,17 @@ export function createAlertService(ctx: FeatureContext, capacity: () => Promise<
   let lastBackups: LastLooks = new Map();
   let shortfalls: readonly Shortfall[] = [];
   let checks = 0;
-  let isCaretaker = false;
+  let caretaker: NodeId | null = null;
   const unsubscribe = notices.subscribe((notice) => {
-    if (notice.type === 'caretaker') isCaretaker = notice.alone && notice.caretaker === peer.self;
+    if (notice.type === 'caretaker') caretaker = (notice.alone && notice.caretaker) || null;
   });
+
+  /** The targets are encrypted, so the first machine with the data key stands in for a witness. */
+  function sendsFor(node: NodeId | null): boolean {
+    if (node === null || ctx.dataKeys.length === 0) return false;
+    const standIn = isWitness(peer.state(), node) ? keyHolders(peer.state()).find(isThere(peer)) : undefined;
+    return (standIn ?? node) === peer.self;
+  }
 
   async function conditions(api: ApiContext): Promise<Alert[]> {
     if (checks++ % BACKUPS_EVERY_CHECKS === 0) {
@@ -96,10 +105,10 @@ export function createAlertService(ctx: FeatureContext, capacity: () => Promise<
         if (stored.get(name)?.sinceIndex !== hook.sinceIndex) senders.delete(name);
     for (const [name, hook] of stored)
       if (hook.format === 'ping' && !pingers.has(name)) pingers.set(name, new Pinger(api, hook));
-    for (const pinger of pingers.values()) void pinger.update(peer.leader() === peer.self && quorumOf(peer).ok);
+    for (const pinger of pingers.values()) void pinger.update(sendsFor(peer.leader()) && quorumOf(peer).ok);
     const hooks = [...stored].filter(([name]) => !pingers.has(name));
     if (hooks.length === 0) return;
-    const common = isCaretaker || peer.leader() === peer.self ? await conditions(api) : undefined;
+    const common = sendsFor(caretaker) || sendsFor(peer.leader()) ? await conditions(api) : undefined;
     const { stackChecks = [] } = (common && api.views.problemFields()) ?? {};
     for (const [name, hook] of hooks) {
       const open = openAlerts.get(peer.state(), name)?.alerts ?? [];

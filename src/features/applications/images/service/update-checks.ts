@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { isWitness } from '#core/state/witness.ts';
 import type { EngineInfo } from '#adapters/docker/images/registry-endpoints.ts';
 import type { ClusterLogin } from '#adapters/docker/images/registry-credentials.ts';
 import { inParallel } from '#driver/in-parallel.ts';
@@ -137,7 +138,8 @@ export function createUpdateChecks(deps: Dependencies) {
     /** The schedule moves on after the check, so that the next master repeats an interrupted one. */
     async checkIfDue(signal: AbortSignal): Promise<void> {
       const due = checkSchedule(peer.state());
-      const firing = due && peer.leader() === peer.self ? firingOf(due, clock.wall()) : undefined;
+      const isInCharge = peer.leader() === peer.self && !isWitness(peer.state(), peer.self);
+      const firing = due && isInCharge ? firingOf(due, clock.wall()) : undefined;
       if (due === undefined || firing === undefined) return;
       const schedule = { ...due, nextAt: firing.nextAt };
       await check(undefined, signal);

@@ -1,5 +1,6 @@
 import { createPublicKey, generateKeyPairSync, hash } from 'node:crypto';
 import type { Client } from 'acme-client';
+import { isMasterWithKey } from '#services/master-with-key.ts';
 import { keyRotations } from '#core/state/key-rotations.ts';
 import { digestOf } from '#core/state/stable.ts';
 import type { CommandDescriptor } from '#core/state/types.ts';
@@ -114,7 +115,7 @@ export class CertificateIssuer {
   }
 
   #isMaster(): boolean {
-    return !this.#isStopped && this.#api.driver.peer.leader() === this.#api.self;
+    return !this.#isStopped && isMasterWithKey(this.#api);
   }
 
   #onError(error: unknown): void {
