@@ -10,9 +10,11 @@ const REQUEST = 'join-request';
 const FAILURE = 'join-error';
 /** Collects the old cluster's files. It holds `next/cluster.json` or `left` once the change is decided. */
 const STAGING = 'cluster-change';
+/** The ids of the cluster and of the peer, after `uninstall` has deleted the files that held them with their keys. */
+export const FORMER_IDS = 'former.json';
 /** Named one by one, because users keep files of their own in the data directory. */
 export const CLUSTER_FILES =
-  `cluster.json epoch.json epochs db votes chunks trees data volumes work copies branches images
+  `cluster.json ${FORMER_IDS} epoch.json epochs db votes chunks trees data volumes work copies branches images
   replicated job-files job-logs logs sandbox scratch stack-copies network telemetry exported-roots`.split(/\s+/);
 
 export async function requestJoin(dataDir: string, token: string): Promise<void> {

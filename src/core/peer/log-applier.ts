@@ -1,7 +1,7 @@
 import { VERSION_SETTING } from '#model/cluster-version.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import type { LogEntry } from '../consensus/types.ts';
-import { ROTATE_KEYS } from '../state/key-rotations.ts';
+import { ROTATE_DATA_KEY, ROTATE_KEYS } from '../state/key-rotations.ts';
 import { applyEntry } from '../state/state.ts';
 import type { Applied, ReadCommand, StatePut } from '../state/types.ts';
 import { SHRINK_VOTERS_SETTING } from '../consensus/voters.ts';
@@ -29,7 +29,7 @@ export interface RecordListeners {
 
 const affectsCredentials = (command: Applied['command']): boolean =>
   command.type === 'feature'
-    ? command.name === ROTATE_KEYS
+    ? command.name === ROTATE_KEYS || command.name === ROTATE_DATA_KEY
     : command.type.startsWith('invitation.') || ['setting.set', 'peer.admit', 'cluster.init'].includes(command.type);
 
 export function createLogApplier(

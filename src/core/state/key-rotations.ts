@@ -8,6 +8,7 @@ import type { ClusterState } from './types.ts';
 
 export const KEY_ROTATION_VERSION = 11;
 export const ROTATE_KEYS = 'keys.rotate';
+export const ROTATE_DATA_KEY = 'keys.rotate-data';
 
 export const KeyRotation = Closed({
   /** From 1. */

@@ -22,6 +22,24 @@ export function newestKey([key]: Keys): Uint8Array {
   });
 }
 
+/**
+ * Ends a key that replaced only the data key. The cluster's CA and the recovery keys stay those of the key before. The key itself says
+ * so, because exports and helper processes get the keys without the records.
+ */
+const DATA_ONLY = Buffer.from('torg:d');
+
+export const asDataOnlyKey = (random: Uint8Array): Uint8Array =>
+  Buffer.concat([random.subarray(0, KEY_BYTES - DATA_ONLY.length), DATA_ONLY]);
+
+/** The keys as they were after the last rotation of all keys. */
+export function keysOfFullRotation(keys: Keys): Keys {
+  const newest = keys.findIndex((key) => !DATA_ONLY.equals(key.subarray(-DATA_ONLY.length)));
+  return keys.slice(Math.max(0, newest));
+}
+
+/** The number of that rotation, or 0. */
+export const lastFullRotation = (keys: Keys): number => keysOfFullRotation(keys).length - 1;
+
 export class KeyRing {
   readonly #memory = new SharedArrayBuffer(COUNT_BYTES + LIMITS.dataKeys * KEY_BYTES);
   readonly #keys: Uint8Array[] = [];

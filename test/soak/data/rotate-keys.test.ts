@@ -67,7 +67,8 @@ secrets: {password: {file: ./password}}`,
     for (const file of [[], ['--key-file', path('old.key')], ['--key-file', path('missing/new.key')]])
       expect((await cluster.cli(1, ['cluster', 'rotate-keys', '-y', ...file])).stderr).toContain('--key-file');
     await expect(cluster.call(1, 'POST', '/v1/cluster/keys/rotate', {})).rejects.toThrow('recoveryKey: expected');
-    expect((await exported()).dataKeys.length).toBe(1);
+    // The first, and that of node rm.
+    expect((await exported()).dataKeys.length).toBe(2);
   });
 
   it('works through a context, which then trusts the new CA; it lists what else to change', async () => {

@@ -150,7 +150,7 @@ describe('a peer that is removed', () => {
     expect(alive.stderr).toMatch(/Error: node4 is alive\nHint: .*task-org node rm --force node4/);
     const removed = await cluster.cli(1, ['node', 'rm', '--force', 'node4']);
     expect([removed.stderr, removed.code]).toEqual([
-      expect.stringMatching(/^A removed machine keeps .* rotate-keys\n$/),
+      expect.stringMatching(/^New backups and secrets get a new data key.* rotate-keys\n/s),
       0,
     ]);
     const end = await cluster.peer(4).ended;

@@ -17,6 +17,7 @@ import { note, print, printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { leaveCluster } from '../node/leave.ts';
+import { deleteKeys } from './keys.ts';
 import {
   cleanMachine,
   deleteData,
@@ -31,12 +32,12 @@ import {
 } from './leftovers.ts';
 import {
   chooseDataDir,
-  countMembers,
   isDataDir,
   namesIn,
   otherPeers,
   type Peer,
   readPeer,
+  readRecords,
   realPath,
   refused,
 } from './peer.ts';
@@ -60,8 +61,8 @@ async function whyNotLeave(
   view: ClusterView | undefined,
 ): Promise<TaskOrgError | undefined> {
   if (view === undefined) {
-    if (!existsSync(join(dir, 'cluster.json')) || hasLeft(dir) || (await countMembers(dir).catch(() => 0)) === 1)
-      return;
+    if (!existsSync(join(dir, 'cluster.json')) || hasLeft(dir)) return;
+    if ((await readRecords(dir).catch(() => undefined))?.peers.size === 1) return;
     return refused('the peer does not answer, so it cannot leave its cluster', 'start it (task-org service start)');
   }
   if (view.peers.length === 1) return;
@@ -133,6 +134,7 @@ async function uninstall(options: Options): Promise<void> {
     !leaves && (view ? 'stop and back up the tasks' : 'kill any tasks that still run, without a backup'),
     `remove the peer's ${service ? 'service, ' : ''}containers, processes, mounts, firewall rules and interfaces`,
     `${options.volumes ? 'DELETE' : 'keep'} the data in ${dir} and in the peer's Docker volumes`,
+    !options.volumes && "delete the cluster's keys here, unless the data that stays may need them",
     !isProgramUsed && OWNS_RELEASES && programFiles().length > 0 && `remove the program from ${releasesBase()}`,
   ];
   note('This will:');
@@ -174,9 +176,12 @@ async function uninstall(options: Options): Promise<void> {
     requireNoMounts([]);
     await deleteData(peer);
   }
+  const keptKeys = hasData && !options.volumes ? await deleteKeys(peer) : [];
   print(hasData || service ? 'the peer is removed' : `there is no peer in ${dir}`);
   if (namesIn(dir).length > 0)
     print(options.volumes ? `kept: files in ${dir} that are not the peer's` : `kept: the data directory ${dir}`);
+  for (const { dir, reason } of keptKeys)
+    print(`kept: the cluster's keys in ${dir}, because ${reason}; --volumes deletes them with the data`);
   for (const { name } of await volumes(peer))
     print(`kept: ${name}${options.volumes ? ', which another peer may use' : ''}`);
   await removeProgram(isProgramUsed);

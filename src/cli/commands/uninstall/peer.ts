@@ -1,14 +1,19 @@
 import { existsSync, readdirSync, realpathSync, statSync } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
-import { loadCredentials, loadIdentity } from '#adapters/data-dir/data-dir.ts';
+import { Type } from 'typebox';
+import { FORMER_IDS } from '#adapters/data-dir/cluster-change.ts';
+import { loadCredentials, loadIdentity, readOptionalText } from '#adapters/data-dir/data-dir.ts';
 import { openLevelStore } from '#adapters/level/level-store.ts';
 import { argumentsOf, listProcesses } from '#adapters/process/proc-fs.ts';
 import { defaultDataDir, installedService, isRoot, SYSTEM_DATA_DIR } from '#client/local-peer.ts';
 import { createCatalog } from '#core/state/catalog.ts';
 import { restoreState } from '#core/state/snapshot.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { FEATURE_CORES } from '#features/cores.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { parseJson } from '#model/json.ts';
+import { checker, Str } from '#model/record-schemas.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 
 /** A peer with the identities and clusters that it has now or had before. */
@@ -23,7 +28,7 @@ export interface Peer {
 }
 
 /** Any two of these mark a peer's data directory. */
-export const MARKERS = ['run/compiled', 'cluster.json', 'identity.key', 'format-version', '.probe'];
+export const MARKERS = ['run/compiled', 'cluster.json', 'identity.key', FORMER_IDS, 'format-version', '.probe'];
 
 export const refused = (message: string, hint: string): TaskOrgError => new TaskOrgError('refused', message, { hint });
 export const realPath = (path: string): string => (existsSync(path) ? realpathSync(path) : resolve(path));
@@ -46,15 +51,27 @@ export function chooseDataDir(named: string | undefined): string {
 
 export const isDataDir = (dir: string): boolean => MARKERS.filter((name) => existsSync(join(dir, name))).length > 1;
 
-/** Skips damaged files, since a peer that cannot start must be removable. */
+const checkIds = checker(Type.Object({ node: Type.Optional(Str(128)), cluster: Type.Optional(Str(128)) }));
+
+/** Of the peer and the cluster whose files are in `dir`. Skips damaged files, since a peer that cannot start must be removable. */
+export async function readIds(dir: string): Promise<{ node?: string; cluster?: string }> {
+  const former = checkIds(parseJson(await readOptionalText(join(dir, FORMER_IDS)).catch(() => undefined)));
+  if (former.ok) return former.value;
+  const key = existsSync(join(dir, 'identity.key')) && (await loadIdentity(dir).catch(() => undefined));
+  const credentials = await loadCredentials(dir).catch(() => undefined);
+  return {
+    ...(key && { node: peerIdFromPrivateKey(key).toString() }),
+    ...(credentials && { cluster: credentials.clusterId }),
+  };
+}
+
 export async function readPeer(givenDir: string): Promise<Peer> {
   const peer = { givenDir, dir: realPath(givenDir), nodes: [] as string[], clusters: [] as Peer['clusters'][number][] };
   for (const name of isDataDir(peer.dir) ? ['', ...namesIn(peer.dir).filter(isArchive)] : []) {
     const dir = join(peer.dir, name);
-    const key = existsSync(join(dir, 'identity.key')) && (await loadIdentity(dir).catch(() => undefined));
-    if (key) peer.nodes.push(peerIdFromPrivateKey(key).toString());
-    const credentials = await loadCredentials(dir).catch(() => undefined);
-    if (credentials) peer.clusters.push({ id: credentials.clusterId, dir });
+    const { node, cluster } = await readIds(dir);
+    if (node) peer.nodes.push(node);
+    if (cluster) peer.clusters.push({ id: cluster, dir });
   }
   return peer;
 }
@@ -69,10 +86,10 @@ export function otherPeers({ dir }: Peer): Promise<Peer[]> {
   return Promise.all(dirs.filter((other) => realPath(other) !== dir).map(readPeer));
 }
 
-/** By the records of a peer that does not run. Rejects if they cannot be read. */
-export async function countMembers(dataDir: string): Promise<number> {
+/** Of a peer that does not run. Rejects if they cannot be read. */
+export async function readRecords(dataDir: string): Promise<ClusterState> {
   if (!existsSync(join(dataDir, 'db'))) throw new Error('it has no records');
   const store = await openLevelStore({ dataDir, log: SILENT_LOG });
   const { state, consensus } = await store.load().finally(() => store.close());
-  return restoreState(state, consensus.applied, createCatalog(FEATURE_CORES)).peers.size;
+  return restoreState(state, consensus.applied, createCatalog(FEATURE_CORES));
 }

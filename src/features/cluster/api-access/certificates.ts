@@ -3,10 +3,10 @@ import { isIP } from 'node:net';
 import { p256 } from '@noble/curves/nist.js';
 // Keep the major version that acme-client uses: two versions share one registry of algorithms, and the first then fails.
 import * as x509 from '@peculiar/x509';
-import { newestKey } from '#storage/chunks/key-ring.ts';
+import { keysOfFullRotation, newestKey } from '#storage/chunks/key-ring.ts';
 import type { FeatureContext } from '#features/context.ts';
 
-// The CA's key is derived from the newest data key, so every peer issues its own certificate, with or without a quorum.
+// The CA's key is derived from the data key of the last full rotation, so every peer issues its own certificate, with or without a quorum.
 // CA certificates from different peers differ in their bytes, but have one subject and key, and are interchangeable.
 
 type Cluster = Pick<FeatureContext, 'clusterId' | 'dataKeys'>;
@@ -25,7 +25,7 @@ interface KeyPair {
 }
 
 async function derivedKeys({ clusterId, dataKeys }: Cluster, purpose: string) {
-  const scalar = Buffer.from(hkdfSync('sha256', newestKey(dataKeys), clusterId, purpose, 32));
+  const scalar = Buffer.from(hkdfSync('sha256', newestKey(keysOfFullRotation(dataKeys)), clusterId, purpose, 32));
   // Keeps it below the order of the curve.
   scalar.writeUInt8(scalar.readUInt8(0) & 0x7f, 0);
   const curve = createECDH('prime256v1');

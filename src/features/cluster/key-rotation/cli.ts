@@ -5,7 +5,7 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
-import type { CredentialKind, RotationView } from './schemas.ts';
+import type { CredentialKind, DataRotationView, RotationView } from './schemas.ts';
 
 interface Options {
   readonly keyFile?: string;
@@ -64,6 +64,9 @@ function trustInContexts(before: string | undefined, ca: string): void {
   note(`The context ${outdated.map(({ name }) => name).join(', ')} now trusts the new CA.`);
 }
 
+const adviceFor = (credentials: RotationView['credentials']): string[] =>
+  credentials.map(({ kind, names }) => `- ${ADVICE[kind]}: ${names.join(', ')}`);
+
 function report({ credentials }: RotationView, isDryRun: boolean, keyFile: string | undefined): void {
   const lines = [
     isDryRun ? 'After a rotation:' : 'Next:',
@@ -73,9 +76,31 @@ function report({ credentials }: RotationView, isDryRun: boolean, keyFile: strin
     '- Give the new CA (task-org ca) to remote clients (task-org context update NAME --ca-file FILE) and to browsers of private names.',
     '- Give the next export into each existing directory a new --key-file.',
     '- Replace the cluster key file, if you join machines with one.',
-    ...credentials.map(({ kind, names }) => `- ${ADVICE[kind]}: ${names.join(', ')}`),
+    ...adviceFor(credentials),
   ];
   for (const line of lines) print(line);
+}
+
+/** Replaces what needs no step of the owner's, and lists the rest. The removal stands if that fails. */
+export async function rotateAfterRemoval(client: ApiClient): Promise<void> {
+  const view = await client.json<DataRotationView>('POST', '/v1/cluster/keys/rotate-data').catch(toTaskOrgError);
+  if (view instanceof TaskOrgError)
+    printWarnings([`the data key and the join tokens were not replaced: ${view.message}`]);
+  else if (view.isReplaced) note('New backups and secrets get a new data key, and unused join tokens are revoked.');
+  else note('Unused join tokens are revoked. The data key stays, because few rotations are left.');
+  const { credentials = [] } =
+    view instanceof TaskOrgError
+      ? await client.get<RotationView>('/v1/cluster/keys').catch(() => ({ credentials: [] }))
+      : view;
+  const hasTargets = credentials.some(({ kind }) => kind === 'offsite-target');
+  const lines = [
+    'Unless its disk is erased, a removed machine knows more, which only you can change:',
+    `- Replace the cluster's CA and the recovery keys: task-org cluster rotate-keys${hasTargets ? ' --key-file NEW-FILE' : ''}`,
+    ...(hasTargets ? ['  Until then it can open new off-site snapshots, which hold the new data key.'] : []),
+    '- Replace the cluster key file, if you join machines with one.',
+    ...adviceFor(credentials.filter(({ kind }) => kind !== 'acme-certificate')),
+  ];
+  for (const line of lines) note(line);
 }
 
 async function rotate(client: ApiClient, options: Options, command: Command): Promise<void> {

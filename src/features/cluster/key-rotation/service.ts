@@ -8,10 +8,13 @@ import {
 } from '#core/state/key-rotations.ts';
 import { tieBreakers } from '#core/state/tie-breaker.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { keyHolders } from '#core/state/witness.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, expectVersion } from '#services/api/context.ts';
 import { fields, route } from '#services/api/openapi.ts';
+import { isThere } from '#services/api/task-data.ts';
 import { viewNode } from '#services/api/views.ts';
 import type { FeatureService } from '#services/feature-service.ts';
+import { asDataOnlyKey, lastFullRotation } from '#storage/chunks/key-ring.ts';
 import { apiTokens, users } from '#features/cluster/api-access/core.ts';
 import { loadClusterCa } from '#features/cluster/api-access/service.ts';
 import { certificates, ownCertificates } from '#features/network/https-domains/core.ts';
@@ -23,10 +26,12 @@ import { SECRET_TABLES } from '#features/applications/secrets/model.ts';
 import { encrypt } from '#features/applications/secrets/service.ts';
 import { webhooks } from '#features/monitoring/alerts/core.ts';
 import { isCopy } from '#model/task-copy.ts';
-import { rotateKeys } from './core.ts';
-import { type CredentialKind, RotationView } from './schemas.ts';
+import { DATA_ROTATION_VERSION, MAX_DATA_ROTATION, rotateDataKey, rotateKeys } from './core.ts';
+import { type CredentialKind, DataRotationView, RotationView } from './schemas.ts';
 
 const WHAT = 'rotation of the keys';
+const METHOD_ROTATE = 'keys.rotate-data';
+const FORWARD_MS = 30_000;
 
 function outsideCredentials(state: ClusterState): RotationView['credentials'] {
   const secrets = [...SECRET_TABLES.secret.all(state).values()];
@@ -59,7 +64,7 @@ async function view(api: ApiContext): Promise<RotationView> {
   const members = [...peer.state().peers.keys()].map((id) => viewNode(peer, id, api.clock.mono()));
   return {
     rotations: rotations.length,
-    rotatedAt: rotations.at(-1)?.at ?? null,
+    rotatedAt: rotations[lastFullRotation(api.dataKeys) - 1]?.at ?? null,
     nextKeyMark: rotationMark(api.clusterId, rotations.length + 1) as string,
     ca: await (await loadClusterCa()).caCertificate(api),
     absent: members.flatMap(({ name, status }) => (status === 'alive' ? [] : name)).sort(),
@@ -88,13 +93,52 @@ async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationVi
   return await view(api);
 }
 
+/** Resolves with whether the key was replaced. The API of a witness has a machine with the key do it. */
+async function rotateData(api: ApiContext): Promise<boolean> {
+  expectOk(await api.driver.readCurrent(), WHAT);
+  expectVersion(api, DATA_ROTATION_VERSION, 'replacing only the data key', 'run task-org cluster rotate-keys');
+  const { peer } = api.driver;
+  const number = keyRotations.all(peer.state()).size + 1;
+  const isPossible = number <= MAX_DATA_ROTATION;
+  const holder = api.dataKeys.length === 0 ? keyHolders(peer.state()).find(isThere(peer)) : undefined;
+  if (holder !== undefined) {
+    const stream = await api.openStream(holder, METHOD_ROTATE, new Uint8Array(), AbortSignal.timeout(FORWARD_MS));
+    const [answer] = Buffer.concat(await Array.fromAsync(stream.source));
+    await stream.end();
+    return answer === 1;
+  }
+  const sealedKey = encrypt(api.dataKeys, keyContext(number), asDataOnlyKey(api.random.bytes(32)));
+  await commitAndApply(
+    api,
+    WHAT,
+    rotateDataKey.create(metaOf(api), isPossible ? { rotation: { number, sealedKey } } : {}),
+  );
+  return isPossible;
+}
+
 export function createKeyRotationService(): FeatureService {
+  let started: ApiContext | undefined;
   // The schema accepts any value, because a schema error would quote the key. `withRecoveryKey` validates the key.
   const recoveryKey = Type.Unknown({ description: "the off-site targets' new recovery key, if there are any" });
   const body = fields({ recoveryKey: Type.Optional(recoveryKey) });
   return {
+    start: (api) => {
+      started = api;
+    },
+    onStream: (_from, method, _payload, stream) =>
+      method === METHOD_ROTATE && started !== undefined
+        ? rotateData(started).then(async (isReplaced) => {
+            await stream.write(Uint8Array.of(Number(isReplaced)));
+            await stream.end();
+          })
+        : undefined,
     routes: (app, api) => {
       app.get('/cluster/keys', route('admin', 'Show the last rotation of the keys', RotationView), () => view(api));
+      app.post(
+        '/cluster/keys/rotate-data',
+        route('admin', 'Replace the data key and revoke the join tokens, after a removal', DataRotationView),
+        async () => ({ isReplaced: await rotateData(api), credentials: outsideCredentials(api.driver.peer.state()) }),
+      );
       app.post(
         '/cluster/keys/rotate',
         route('admin', 'Replace the keys that a removed machine has', RotationView, { body }),

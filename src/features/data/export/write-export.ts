@@ -1,3 +1,4 @@
+import { lastFullRotation } from '#storage/chunks/key-ring.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { rotationMark } from '#core/state/key-rotations.ts';
 import { type ChunkId, chunkId } from '#model/backups.ts';
@@ -85,13 +86,13 @@ export async function writeExport(
   try {
     const { failedBackups, instants } = await backingUp;
     const now = withInstants(await client.get<ExportView>(path, signal), instants);
+    const dataKeys = now.dataKeys.map((text) => new Uint8Array(Buffer.from(text, 'base64url')));
     // The manifest holds the data keys, so a recovery key from before a rotation must not seal it.
-    if (!hasMark(key, rotationMark(now.clusterId, now.dataKeys.length - 1)))
+    if (!hasMark(key, rotationMark(now.clusterId, lastFullRotation(dataKeys))))
       throw retiredKey(repository.label, 'run the export again; for an off-site target, task-org cluster rotate-keys');
     // Data cannot be carried over without its keys: those of another cluster, or of a rotation that a forced recovery has lost.
     const hasKeys = newest?.dataKeys.every((one) => now.dataKeys.includes(Buffer.from(one).toString('base64url')));
     const last = hasKeys && newest?.clusterId === now.clusterId ? newest : undefined;
-    const dataKeys = now.dataKeys.map((text) => new Uint8Array(Buffer.from(text, 'base64url')));
     let laterBytes = 0;
     const onChunk = (remaining: number): void => {
       totalBytes = writer.addedBytes + remaining + laterBytes;

@@ -11,7 +11,7 @@ import { FEATURE_CORES } from '#features/cores.ts';
 import { recordAttempt, setIssuerKey } from '#features/network/https-domains/core/certificate-commands.ts';
 import { basisDigest, basisOf } from '#features/network/https-domains/core/certificate-plan.ts';
 import { issuerKeys } from '#features/network/https-domains/core/certificates.ts';
-import { rotateKeys } from '#features/cluster/key-rotation/core.ts';
+import { MAX_DATA_ROTATION, rotateDataKey, rotateKeys } from '#features/cluster/key-rotation/core.ts';
 import { accessDigest } from '#features/data/offsite/core.ts';
 import * as offsite from '#features/data/offsite/core/commands.ts';
 import { DEFAULT_KEEP } from '#features/data/offsite/core/retention.ts';
@@ -22,7 +22,7 @@ import { encodeCommand } from '#model/command-codec.ts';
 import type { Command } from '#model/commands.ts';
 import { logIndex, nodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
-import { KeyRing } from '#storage/chunks/key-ring.ts';
+import { asDataOnlyKey, KeyRing, lastFullRotation } from '#storage/chunks/key-ring.ts';
 import { Sealing } from '#storage/chunks/sealing.ts';
 import { type Draft, HOUR, init, START } from '#test/core/state/fixtures.ts';
 
@@ -94,6 +94,39 @@ describe('the command', () => {
     while (command(rotateKeys, rotation()).ok) ring.add(randomBytes(32));
     expect(ring.keys.length).toBe(LIMITS.dataKeys);
   });
+});
+
+it('removals leave rotations for rotate-keys, and revoke join tokens also without one', () => {
+  const { state, apply, command, rotation, addTarget } = begin();
+  apply({ type: 'setting.set', key: VERSION_SETTING, value: '15' });
+  addTarget('vault');
+  const target = targets.get(state, 'vault');
+  while (command(rotateDataKey, { rotation: rotation().rotation }).ok);
+  expect([keyRotations.all(state).size, targets.get(state, 'vault')]).toEqual([MAX_DATA_ROTATION, target]);
+  const invitation = { id: 'one', key: 'k'.repeat(43), expiresAt: START + HOUR, usesLeft: 1 };
+  apply({ type: 'invitation.add', invitation } as Draft);
+  expect([command(rotateDataKey, {}), state.invitations.size]).toEqual([{ ok: true }, 0]);
+  expect(command(rotateKeys, rotation())).toEqual({ ok: true });
+});
+
+it('recovery keys count only the rotations of all keys', () => {
+  const keys = (kinds: string) =>
+    [...kinds].map((kind) => (kind === 'd' ? asDataOnlyKey(randomBytes(32)) : randomBytes(32)));
+  expect(['f', 'ddf', 'fddf', 'dfddf'].map((kinds) => lastFullRotation(keys(kinds)))).toEqual([0, 0, 3, 3]);
+});
+
+it('a cleared ring encrypts and opens nothing, also in a thread', () => {
+  const ring = new KeyRing([randomBytes(32)]);
+  const inThread = new Sealing(structuredClone(ring.keys));
+  const chunk = inThread.seal(Buffer.from('data'));
+  ring.clear();
+  for (const use of [
+    () => inThread.open(chunk),
+    () => inThread.seal(chunk),
+    () => encrypt(ring.keys, 'a', chunk),
+    () => sealEnv(ring.keys, 'shop', { A: 'b' }),
+  ])
+    expect(use).toThrow('a witness does not have');
 });
 
 describe('a new data key', () => {

@@ -3,6 +3,7 @@ import { rotationMark } from '#core/state/key-rotations.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { parseJson } from '#model/json.ts';
 import { checker, Str, Whole } from '#model/record-schemas.ts';
+import { lastFullRotation } from '#storage/chunks/key-ring.ts';
 import { damaged, FORMAT_VERSION, laterVersion } from '../manifest.ts';
 import {
   hasMark,
@@ -70,7 +71,7 @@ export const otherKey = (
   hint = 'give the key that was saved when it was first used',
 ): TaskOrgError => new TaskOrgError('refused', `${label} has another recovery key than the one given`, { hint });
 
-const markOf = ({ clusterId, dataKeys }: KeyRequest) => rotationMark(clusterId, dataKeys.length - 1);
+const markOf = ({ clusterId, dataKeys }: KeyRequest) => rotationMark(clusterId, lastFullRotation(dataKeys));
 
 export async function keyFor(objects: Objects, request: KeyRequest): Promise<FoundKey> {
   const { given } = request;

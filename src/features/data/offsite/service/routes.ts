@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { lastFullRotation } from '#storage/chunks/key-ring.ts';
 import { rotationMark } from '#core/state/key-rotations.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -111,7 +112,7 @@ async function add(ctx: Context, body: AddBody): Promise<Added> {
     firstToTest(ctx, location),
   );
   if (!dryRun) await proposeCommand(ctx, about(name), addTarget, added);
-  const keyMark = rotationMark(ctx.clusterId, ctx.dataKeys.length - 1);
+  const keyMark = rotationMark(ctx.clusterId, lastFullRotation(ctx.dataKeys));
   return { name, url, testedOn, isNew, snapshots, ...(keyMark !== undefined && { keyMark }) };
 }
 
