@@ -99,6 +99,7 @@ describe('the current schemas', () => {
       'certificate.set-own.certificate.sealedKey',
       'keys.rotate.rotation.sealedKey',
       'keys.rotate.targets.sealed',
+      'keys.rotate-data.rotation.sealedKey',
       'git.put.repository.sealed',
       'git.compared.difference',
       'git.import-link.link.difference',

@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import { newestKey } from '#storage/chunks/key-ring.ts';
+import { newestKey } from '#model/data-keys.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { fields, flag, route, type Routes } from './openapi.ts';

@@ -1,6 +1,7 @@
 import { hkdfSync } from 'node:crypto';
+import { newestKey } from '#model/data-keys.ts';
 import { LIMITS } from '#model/limits.ts';
-import { derivedFrom, newestKey } from './key-ring.ts';
+import { derivedFrom } from './key-ring.ts';
 
 // Content-defined chunking: FastCDC (Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for Data
 // Deduplication", USENIX ATC 2016), sections 3.2 (gear hash), 3.4 (no cut below the minimum) and 3.5 (normalized chunking, level

@@ -1,4 +1,3 @@
-import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 
 // An agent's data keys are views of one shared buffer: u32 count | keys, oldest first. A worker thread gets a copy
@@ -13,32 +12,6 @@ const KEY_BYTES = 32;
 const countIn = (memory: SharedArrayBuffer): Int32Array => new Int32Array(memory, 0, 1);
 const keyAt = (memory: SharedArrayBuffer, index: number): Uint8Array =>
   new Uint8Array(memory, COUNT_BYTES + index * KEY_BYTES, KEY_BYTES);
-
-/** Throws refused on a witness, whose ring is empty. Call it before anything that needs a key. */
-export function newestKey([key]: Keys): Uint8Array {
-  if (key !== undefined) return key;
-  throw new TaskOrgError('refused', 'this needs the data key, which a witness does not have', {
-    hint: 'use a machine that is not a witness',
-  });
-}
-
-/**
- * Ends a key that replaced only the data key. The cluster's CA and the recovery keys stay those of the key before. The key itself says
- * so, because exports and helper processes get the keys without the records.
- */
-const DATA_ONLY = Buffer.from('torg:d');
-
-export const asDataOnlyKey = (random: Uint8Array): Uint8Array =>
-  Buffer.concat([random.subarray(0, KEY_BYTES - DATA_ONLY.length), DATA_ONLY]);
-
-/** The keys as they were after the last rotation of all keys. */
-export function keysOfFullRotation(keys: Keys): Keys {
-  const newest = keys.findIndex((key) => !DATA_ONLY.equals(key.subarray(-DATA_ONLY.length)));
-  return keys.slice(Math.max(0, newest));
-}
-
-/** The number of that rotation, or 0. */
-export const lastFullRotation = (keys: Keys): number => keysOfFullRotation(keys).length - 1;
 
 export class KeyRing {
   readonly #memory = new SharedArrayBuffer(COUNT_BYTES + LIMITS.dataKeys * KEY_BYTES);

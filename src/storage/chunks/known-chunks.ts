@@ -1,11 +1,12 @@
 import { createHmac, createSecretKey, hash, type KeyObject } from 'node:crypto';
 import { constants } from 'node:fs';
+import { newestKey } from '#model/data-keys.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { chunkDigest, chunkIdOf, DIGEST_BYTES } from '#model/chunk-id.ts';
 import type { StoredChunk } from '#ports/chunks.ts';
 import { gmac } from './gmac.ts';
 import type { StoreHost } from './host.ts';
-import { derivedFrom, newestKey } from './key-ring.ts';
+import { derivedFrom } from './key-ring.ts';
 import { storeError } from './layout.ts';
 
 // A cache from plain bytes to the id they were last stored under. An id is the hash of the sealed bytes, so without this cache a

@@ -1,9 +1,10 @@
 import { createCipheriv, createDecipheriv, createHmac, createSecretKey, hash, type KeyObject } from 'node:crypto';
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib';
+import { newestKey } from '#model/data-keys.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { free } from './free.ts';
-import { derivedFrom, newestKey } from './key-ring.ts';
+import { derivedFrom } from './key-ring.ts';
 
 // Sealing compresses and encrypts a chunk into its stored form, which is the same on disk and on the wire:
 //   u8 version | u8 codec | u32 plain length, big endian | 8 bytes key id | 32 bytes content tag | ciphertext | 16 bytes GCM tag

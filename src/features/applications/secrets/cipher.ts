@@ -1,6 +1,6 @@
 import { createCipheriv, createDecipheriv, createHmac, hkdfSync } from 'node:crypto';
+import { newestKey } from '#model/data-keys.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { newestKey } from '#storage/chunks/key-ring.ts';
 
 // Deterministic authenticated encryption: nonce | AES-256-GCM | tag, with an HMAC of context and value as the nonce. See README.md.
 

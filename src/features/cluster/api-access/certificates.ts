@@ -3,7 +3,7 @@ import { isIP } from 'node:net';
 import { p256 } from '@noble/curves/nist.js';
 // Keep the major version that acme-client uses: two versions share one registry of algorithms, and the first then fails.
 import * as x509 from '@peculiar/x509';
-import { keysOfFullRotation, newestKey } from '#storage/chunks/key-ring.ts';
+import { keysOfFullRotation, newestKey } from '#model/data-keys.ts';
 import type { FeatureContext } from '#features/context.ts';
 
 // The CA's key is derived from the data key of the last full rotation, so every peer issues its own certificate, with or without a quorum.

@@ -14,7 +14,7 @@ import { fields, route } from '#services/api/openapi.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { viewNode } from '#services/api/views.ts';
 import type { FeatureService } from '#services/feature-service.ts';
-import { asDataOnlyKey, lastFullRotation } from '#storage/chunks/key-ring.ts';
+import { asDataOnlyKey, lastFullRotation } from '#model/data-keys.ts';
 import { apiTokens, users } from '#features/cluster/api-access/core.ts';
 import { loadClusterCa } from '#features/cluster/api-access/service.ts';
 import { certificates, ownCertificates } from '#features/network/https-domains/core.ts';

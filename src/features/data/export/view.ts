@@ -1,5 +1,4 @@
 import { type Static, Type } from 'typebox';
-import { newestKey } from '#storage/chunks/key-ring.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { imagesIn } from '#core/state/image-references.ts';
@@ -7,6 +6,7 @@ import { hasUnsavedWrites, replicatedVolumes } from '#core/state/replicated-volu
 import { taskNamed } from '#core/state/task-named.ts';
 import { goodTimesOf } from '#core/state/backup-holds.ts';
 import { withoutHold } from '#core/state/volume-holds.ts';
+import { newestKey } from '#model/data-keys.ts';
 import {
   type BackupRecord,
   backupOf,

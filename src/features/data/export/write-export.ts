@@ -1,6 +1,6 @@
-import { lastFullRotation } from '#storage/chunks/key-ring.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { rotationMark } from '#core/state/key-rotations.ts';
+import { lastFullRotation } from '#model/data-keys.ts';
 import { type ChunkId, chunkId } from '#model/backups.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import { wallMs } from '#model/ids.ts';

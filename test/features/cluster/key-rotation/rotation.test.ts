@@ -5,6 +5,7 @@ import { keyRotations } from '#core/state/key-rotations.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { applyEntry } from '#core/state/state.ts';
 import type { CommandDescriptor } from '#core/state/types.ts';
+import { asDataOnlyKey, lastFullRotation } from '#model/data-keys.ts';
 import { appendAudit, auditEntries } from '#features/cluster/api-access/core.ts';
 import { ACCESS_LIMITS, SOCKET_ADDRESS } from '#features/cluster/api-access/model.ts';
 import { FEATURE_CORES } from '#features/cores.ts';
@@ -22,7 +23,7 @@ import { encodeCommand } from '#model/command-codec.ts';
 import type { Command } from '#model/commands.ts';
 import { logIndex, nodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
-import { asDataOnlyKey, KeyRing, lastFullRotation } from '#storage/chunks/key-ring.ts';
+import { KeyRing } from '#storage/chunks/key-ring.ts';
 import { Sealing } from '#storage/chunks/sealing.ts';
 import { type Draft, HOUR, init, START } from '#test/core/state/fixtures.ts';
 

@@ -1,9 +1,9 @@
 import { Type } from 'typebox';
 import { rotationMark } from '#core/state/key-rotations.ts';
+import { lastFullRotation } from '#model/data-keys.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { parseJson } from '#model/json.ts';
 import { checker, Str, Whole } from '#model/record-schemas.ts';
-import { lastFullRotation } from '#storage/chunks/key-ring.ts';
 import { damaged, FORMAT_VERSION, laterVersion } from '../manifest.ts';
 import {
   hasMark,

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
-import { lastFullRotation } from '#storage/chunks/key-ring.ts';
 import { rotationMark } from '#core/state/key-rotations.ts';
+import { lastFullRotation } from '#model/data-keys.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseBytes } from '#model/human-units.ts';
