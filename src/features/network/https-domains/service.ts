@@ -48,7 +48,9 @@ export function publishedPageOf(ctx: FeatureContext) {
     const found = domain === undefined ? undefined : certificateFor(driver.peer.state(), domain, clock.wall());
     return found && { cert: found.chain, key: privateKeyOf(ctx.dataKeys, found) };
   }
-  return () => ({ ...pageHosts(driver.peer.state()), proxyDirectory, domainCertificate });
+  // A witness has neither a proxy nor the cluster's address, and no key for their certificates.
+  return () =>
+    ctx.dataKeys.length === 0 ? {} : { ...pageHosts(driver.peer.state()), proxyDirectory, domainCertificate };
 }
 
 /** Serves tasks over HTTPS, through a Caddy on every machine. See README.md. */
