@@ -38,11 +38,9 @@ export interface FeatureRestore {
   importRecords?(): Promise<readonly string[]>;
   /** Fields that replace those of an exported task's document. */
   overridesFor?(task: TaskToRestore): Partial<TaskSpec>;
-  /** Runs after all tasks. Lists what was running, each with a function that starts it again. */
+  /** Runs after all tasks, but not in a rehearsal or beside the original cluster. Lists what was running, each with a function that starts it again. */
   starts?(): readonly (readonly [name: string, start: () => Promise<unknown>])[];
-  /** `starts` acts outside the cluster, so it is left out in a rehearsal and beside the original cluster. */
-  readonly startsOutside?: true;
-  /** A task that then stays stopped. */
+  /** A task that stays stopped in such a restore. */
   readonly outsideTask?: string | undefined;
   /** What it may run besides the exported tasks. Their floating addresses and domains are then withheld too. */
   readonly specs?: readonly Partial<TaskSpec>[];

@@ -10,7 +10,12 @@ import { createCapacityService } from './cluster/capacity/service.ts';
 import { createCodeRunService } from './compute/code-runs/service.ts';
 import { createChainService } from './compute/chains/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
-import { createCopyDataService, createStackCopyService, withCopyRoot } from './applications/stack-copies/service.ts';
+import {
+  createCopyDataService,
+  createRehearsalService,
+  createStackCopyService,
+  withCopyRoot,
+} from './applications/stack-copies/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './compute/strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createContainerFilesService } from './data/container-files/service.ts';
@@ -127,7 +132,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const sidecar = new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts);
   const domains = createDomainService(ctx, { images, directory: network.directory, dns: () => sidecar.localServer() });
   const all: FeatureService[] = [
-    // First, so that the allow-list applies to what the user asked for, and not to what other hooks add.
+    createRehearsalService(ctx),
+    // Before the others, so that the allow-list applies to what the user asked for, and not to what other hooks add.
     outages.timed('mount', hostAccess, ({ binds, shares }) => (binds ?? shares) !== undefined),
     ctx.fast,
     apiAccess,

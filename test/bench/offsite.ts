@@ -220,7 +220,16 @@ async function measureSpeed({ context, s3, restic, record }: Run, bed: Bed, tria
   rmSync(bed.startedFile);
   await onNewCluster(async (fresh) => {
     const restore = async (): Promise<void> => {
-      await cli(fresh, 'cluster', 'restore', '--staging-dir', join(fresh.dir, 'staging'), '--from', ...source);
+      await cli(
+        fresh,
+        'cluster',
+        'restore',
+        '--take-over',
+        '--staging-dir',
+        join(fresh.dir, 'staging'),
+        '--from',
+        ...source,
+      );
       await workDirectory(bed.startedFile);
     };
     record(OURS, 'restore, into a new cluster: time', 's', await secondsOf(restore));

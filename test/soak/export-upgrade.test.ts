@@ -70,7 +70,7 @@ describe.skipIf(lacks('release'))('an export directory of an earlier release', {
       .filter((line) => /\/(bafkrei\w+|[0-9a-f]{32}) /.test(line))
       .reduce((sum, line) => sum + Number(line.split(' ').at(-1)), 0);
     expect(storedBytes).toBeLessThan(1.2 * kept.length);
-    await ok(fresh, 'cluster', 'restore', '--from', ...place);
+    await ok(fresh, 'cluster', 'restore', '--take-over', '--from', ...place);
     await fresh.untilRunning(1, 'db');
     expect(readFileSync(fileIn(fresh, 'kept')).equals(kept)).toBe(true);
     expect(readFileSync(fileIn(fresh, 'replaced'), 'utf8')).toBe('new');

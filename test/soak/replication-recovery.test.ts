@@ -70,7 +70,7 @@ test.skipIf(lacks('soak', 'volumes'))(
     const other = await TestCluster.start(2);
     onTestFinished(() => other.dispose());
     const restored = new Counter(other, 'db');
-    await restored.cli('cluster', 'restore', '--from', disk, '--key-file', key);
+    await restored.cli('cluster', 'restore', '--take-over', '--from', disk, '--key-file', key);
     await other.untilRunning(1, 'db');
     expect(readFileSync(fileOn(other, (await restored.inSync()).primary, 'exported'), 'utf8')).toBe('kept');
   },

@@ -19,7 +19,7 @@ const DB = sleeper('db', { volumes: ['data:/data'], backup: { every: '1h', copie
 async function expectRestored(files: ReadonlyMap<string, Buffer>, ...source: string[]): Promise<void> {
   const fresh = await TestCluster.start(1);
   try {
-    await succeeds(fresh, 1, 'cluster', 'restore', '--rehearse', '--from', ...source);
+    await succeeds(fresh, 1, 'cluster', 'restore', '--take-over', '--from', ...source);
     await fresh.untilRunning(1, 'db');
     for (const [name, bytes] of files) expect(readFileSync(fileIn(fresh, 1, name)).equals(bytes), name).toBe(true);
   } finally {

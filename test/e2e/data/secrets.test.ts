@@ -60,7 +60,7 @@ test('secrets reach their task, also in a restored cluster, and no disk, view or
   const disk = join(first.dir, 'export');
   const key = ['--key-file', join(first.dir, 'key')];
   expect(await first.cli(1, ['backup', 'export', '--all', '--to', disk, ...key])).toMatchObject({ code: 0 });
-  expect(await second.cli(1, ['cluster', 'restore', '--from', disk, ...key])).toMatchObject({ code: 0 });
+  expect(await second.cli(1, ['cluster', 'restore', '--take-over', '--from', disk, ...key])).toMatchObject({ code: 0 });
   await expectDelivered(second);
 
   const views = await Promise.all(

@@ -173,7 +173,7 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
       vault,
       '--key-file',
       keyFile,
-      '--rehearse',
+      '--take-over',
     ]);
     expect(code, stderr).toBe(0);
     await other.untilRunning(1, 'lib');

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { TestCluster } from '#test/fixtures/cluster.ts';
+import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 
-test('a restore beside the original cluster leaves out its schedules until it takes over', async () => {
+test('a restore beside the original cluster leaves out its schedules and processes until it takes over', async () => {
   const [original, spare] = await Promise.all([TestCluster.start(1), TestCluster.start(1)]);
   for (const cluster of [original, spare]) onTestFinished(() => cluster.dispose());
   async function ok(cluster: TestCluster, ...args: string[]): Promise<string> {
@@ -20,7 +20,9 @@ test('a restore beside the original cluster leaves out its schedules until it ta
   const output = await restore();
   expect(output).toContain(`machine node1 answers at 127.0.0.1:${await original.port(1)}`);
   expect(output).toContain('left out: schedule invoices');
-  await spare.untilRunning(1, 'app');
+  expect(output).toContain('left out: the start of app');
+  await ok(spare, 'start', 'app');
+  await expect.poll(() => ok(spare, 'why', 'app'), { timeout: WAIT_MS }).toContain('a process cannot be isolated');
 
   await original.kill(1);
   await spare.stop(1);
@@ -29,4 +31,5 @@ test('a restore beside the original cluster leaves out its schedules until it ta
   expect(await hasSchedule()).toBe(false);
   expect(await restore('--take-over')).not.toContain('warning');
   expect(await hasSchedule()).toBe(true);
+  await spare.untilRunning(1, 'app');
 });

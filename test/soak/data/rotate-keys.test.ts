@@ -130,7 +130,7 @@ secrets: {password: {file: ./password}}`,
     const fresh = await TestCluster.start(1);
     onTestFinished(() => fresh.dispose());
     const restore = (key: string) =>
-      fresh.cli(1, ['cluster', 'restore', '--rehearse', '--from', path('target'), '--key-file', path(key)]);
+      fresh.cli(1, ['cluster', 'restore', '--take-over', '--from', path('target'), '--key-file', path(key)]);
     expect(await restore('old.key')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('another recovery key'),

@@ -276,7 +276,9 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
   test.skipIf(lacks('soak'))('the export of the release restores into a new cluster', async () => {
     const fresh = await TestCluster.start(3, 0, PATIENT_LEASES);
     try {
-      expect(await fresh.cli(1, ['cluster', 'restore', '--from', ...exportArgs()])).toMatchObject({ code: 0 });
+      expect(await fresh.cli(1, ['cluster', 'restore', '--take-over', '--from', ...exportArgs()])).toMatchObject({
+        code: 0,
+      });
       const api = new TaskOrgClient({ dataDir: fresh.dataDir(1) });
       expect(readFileSync(await rowsFile(fresh), 'utf8')).toBe('written by 0.2.0');
       await eventually(async () => expect(await logsOf(api, 'shop_web')).toContain(`round-1 ${SECRET}`));

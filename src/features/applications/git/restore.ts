@@ -16,7 +16,6 @@ export function gitRestore(client: ApiClient, exported: ExportedState): FeatureR
   }
   return {
     ownsRecord: (key) => isRecordOf([repositories, links], key),
-    startsOutside: true,
     starts: () =>
       [...recordsOf(exported, repositories).values()].map((one) => [
         `following the repository ${one.name}`,

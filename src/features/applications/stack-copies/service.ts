@@ -4,6 +4,7 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { finishCheck } from './core/checks.ts';
+import { isolationFault, specToStart } from './core/restored.ts';
 import { type PendingCheck, pendingChecks } from './model.ts';
 import type { CopyContext } from './service/context.ts';
 import { createRelays } from './service/relays.ts';
@@ -19,6 +20,15 @@ const POLL_MS = 250;
 export interface StackCopyService extends FeatureService {
   readonly tryUpdate: TryUpdate;
 }
+
+/** Isolates the tasks of a rehearsal. Its pre-start hook must come before all others, which add to what it has left. */
+export const createRehearsalService = ({ driver: { peer } }: FeatureContext): FeatureService => ({
+  preStart: async (replica) => ({ ...replica, spec: specToStart(peer.state(), replica.spec) }),
+  views: {
+    slotFields: ({ spec, slots }, slot) =>
+      slots[slot]?.state.kind === 'assigned' ? isolationFault(peer.state(), spec) : {},
+  },
+});
 
 export function createStackCopyService(ctx: FeatureContext, deps: Omit<CopyContext, 'api'>): StackCopyService {
   const { peer } = ctx.driver;

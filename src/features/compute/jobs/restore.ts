@@ -45,7 +45,6 @@ export function scheduleRestore(
 
   return {
     ownsRecord: (key) => isRecordOf([schedules], key),
-    startsOutside: true,
     starts: () => exported.map(([name, schedule]) => [`schedule ${name}`, () => start(name, schedule)]),
   };
 }

@@ -1,7 +1,16 @@
 import { type Static, Type } from 'typebox';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { Str } from '#model/record-schemas.ts';
+import { ISOLATION_VERSION, isolationId } from '#model/task-isolation.ts';
 import { Ipv4 } from '#model/task-spec.ts';
-import { type ApiContext, commitAndApply, expectOk, expectVersion, metaOf } from '#services/api/context.ts';
+import {
+  type ApiContext,
+  commitAndApply,
+  expectOk,
+  expectVersion,
+  metaOf,
+  proposeOrThrow,
+} from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import {
   changeWithheld,
@@ -18,7 +27,10 @@ import { claimsOf, MAX_PROBED, Members } from './manifest.ts';
 const Probed = Type.Object({
   isOwn: Type.Boolean({ description: 'this is the exported cluster' }),
   answers: Type.Array(Type.String(), { description: 'who answered, a sentence each' }),
-  inUse: Type.Array(Type.String(), { description: 'the floating addresses and domain names of this cluster' }),
+  inUse: Type.Array(Type.String(), {
+    description: 'the floating addresses, domain names, stacks and tasks of this cluster',
+  }),
+  canIsolate: Type.Optional(Type.Boolean()),
   withheld: Type.Record(Type.String(), Type.String(), { description: 'what earlier restores left to which cluster' }),
 });
 export type Probed = Static<typeof Probed>;
@@ -33,23 +45,34 @@ export function guardRoutes(app: Routes, ctx: ApiContext): void {
       expectOk(await ctx.driver.readCurrent(), 'restore');
       const state = ctx.driver.peer.state();
       const inUse = [...state.tasks.values()]
-        .flatMap(({ spec }) => claimsOf(spec))
+        .flatMap(({ spec }) => [...claimsOf(spec), isolationId(spec)])
         .filter((id) => !isWithheld(state, id));
       const others = members.filter(({ nodeId }) => !state.peers.has(nodeId));
       const free = addresses.filter((address) => !inUse.includes(address));
       const isOwn = clusterId === ctx.clusterId;
       const answers = isOwn ? [] : await whoAnswers(others, free);
-      return { isOwn, answers, inUse, withheld: Object.fromEntries(withheld.all(state)) };
+      const canIsolate = clusterSupports(state, ISOLATION_VERSION);
+      return { isOwn, answers, inUse, canIsolate, withheld: Object.fromEntries(withheld.all(state)) };
     },
   );
   app.post(
     '/import/withheld',
-    route('admin', 'Leave floating addresses and domain names to another cluster, or take them over', Type.Object({}), {
+    route('admin', 'Leave addresses, names and stacks to another cluster, or take them over', Type.Object({}), {
       body: WithheldChange,
     }),
     async ({ body }) => {
       expectVersion(ctx, WITHHELD_VERSION, 'a restore beside the original cluster, without --take-over,');
       await commitAndApply(ctx, 'restore', changeWithheld.create(metaOf(ctx), body));
+      // Their containers were created without ports and privileges.
+      for (const { id: taskId, spec, desired } of [...ctx.driver.peer.state().tasks.values()])
+        if (desired === 'running' && !spec.oneOff && body.remove.includes(isolationId(spec)))
+          await proposeOrThrow(ctx, `restart ${spec.name}`, {
+            type: 'task.desire',
+            taskId,
+            desired,
+            restart: true,
+            keepFiles: true,
+          });
       return {};
     },
   );

@@ -95,7 +95,7 @@ export async function restoreExport(
   problems.push(...(await restoreKeptData(work)), ...(await restoreImages(work)));
   const done: Restored['tasks'][number][] = [];
   for (const task of wanted) {
-    const staysStopped = guard.isOn && features.some(({ outsideTask }) => outsideTask === task.name);
+    const staysStopped = guard.stopped?.includes(task.name);
     done.push(
       await restoreTask(work, staysStopped ? { ...task, desired: 'stopped' } : task, actionFor(task) === 'data'),
     );
@@ -103,7 +103,7 @@ export async function restoreExport(
   const lacksData =
     work.lacking.size > 0 ||
     done.some(({ state }, i) => state === 'failed' && actionFor(wanted[i] as ExportedTask) === 'data');
-  const starting = features.filter(({ startsOutside }) => !(guard.isOn && startsOutside));
+  const starting = guard.isOn ? [] : features;
   for (const [name, start] of starting.flatMap((feature) => feature.starts?.() ?? [])) {
     progress.step(name);
     if (lacksData) problems.push(`${name} was not started, because data of an architecture is missing`);

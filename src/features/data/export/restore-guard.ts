@@ -1,17 +1,21 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { parseTaskDocument } from '#model/task-document.ts';
+import { canBeIsolated, isolationId } from '#model/task-isolation.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { FeatureRestore } from '#features/restore-hooks.ts';
 import type { Probed } from './guard-routes.ts';
-import { claimsOf, MAX_PROBED, type Manifest } from './manifest.ts';
+import { claimsOf, type ExportedTask, MAX_PROBED, type Manifest } from './manifest.ts';
 
 // Keeps a restored cluster from affecting the original one. The decision is a record, so it holds until `--take-over`.
 
 export type RestoreMode = 'rehearse' | 'take-over' | undefined;
 
 export interface Guard {
-  /** The features' outside effects are to be left out. */
+  /** The tasks are isolated, and the features start nothing. */
   readonly isOn: boolean;
+  /** The names of the tasks that must not start. */
+  readonly stopped?: readonly string[];
   readonly warnings: readonly string[];
   /** The body for /v1/import/withheld, which must be sent before any other change. */
   readonly change?: object;
@@ -39,7 +43,8 @@ export async function planGuard(
   if (probed === undefined)
     return { isOn: false, warnings: ['this peer is too old to check for the original cluster'] };
   const answers = probed.isOwn ? [] : [...probed.answers, ...named.flat()];
-  const claims = [...new Set(specs.flatMap(claimsOf))];
+  const isolated = tasks.map(({ name, document }) => isolationId({ ...document, name }));
+  const claims = [...new Set([...specs.flatMap(claimsOf), ...isolated])];
   const used = claims.filter((id) => probed.inUse.includes(id));
   if (mode === 'rehearse' && used.length > 0)
     throw new TaskOrgError('refused', `nothing was changed: this cluster uses ${used.join(', ')} already`, {
@@ -54,16 +59,33 @@ export async function planGuard(
   }
   if (mode === undefined && answers.length === 0 && probed.withheld[clusterId] === undefined)
     return { isOn: false, warnings: [] };
+  if (!probed.canIsolate)
+    throw new TaskOrgError(
+      'refused',
+      'nothing was changed: isolating the restored tasks needs this release on every machine',
+      {
+        hint: 'upgrade them, or stop the original cluster and pass --take-over',
+      },
+    );
   const add = claims.filter((id) => !used.includes(id));
+  const stopped = tasks
+    .filter((task) => isProcess(task) || features.some((one) => one.outsideTask === task.name))
+    .map(({ name }) => name);
   const leftOut = [
-    ...add.map((id) => (addresses.includes(id) ? `the floating address ${id}` : `certificate orders for ${id}`)),
-    ...tasks.flatMap(({ name }) => (features.some((one) => one.outsideTask === name) ? `the start of ${name}` : [])),
-    ...features.flatMap((one) => (one.startsOutside ? (one.starts?.() ?? []) : [])).map(([name]) => name),
+    ...add
+      .filter((id) => !isolated.includes(id))
+      .map((id) => (addresses.includes(id) ? `the floating address ${id}` : `certificate orders for ${id}`)),
+    ...stopped.map((name) => `the start of ${name}`),
+    ...features.flatMap((one) => one.starts?.() ?? []).map(([name]) => name),
   ];
-  if (mode === undefined && leftOut.length === 0) return { isOn: true, warnings: answers };
   const warnings = [...answers, ...leftOut.map((what) => `left out: ${what}`), TAKE_OVER];
-  return { isOn: true, warnings, change: { clusterId, add: [clusterId, ...add], remove: [] } };
+  return { isOn: true, stopped, warnings, change: { clusterId, add: [clusterId, ...add], remove: [] } };
+}
+
+function isProcess({ document }: ExportedTask): boolean {
+  const parsed = parseTaskDocument(document);
+  return parsed.ok && !canBeIsolated(parsed.spec);
 }
 
 const TAKE_OVER =
-  'this cluster leaves the clients to the original one, and has none of its webhooks or off-site targets. To replace that cluster, stop it and run task-org cluster restore with --take-over';
+  'the restored tasks are isolated: they have no way out, cannot write to host paths, and answer only at 127.0.0.1. To replace the original cluster, stop it and run task-org cluster restore with --take-over';

@@ -101,7 +101,6 @@ export function domainRestore(
     ownsRecord: (key) => isRecordOf([certificates, ownCertificates, issuerKeys], key),
     images: wanted?.length ? [normalizeImage(settings.image ?? DEFAULT_IMAGE)] : [],
     importRecords,
-    startsOutside: true,
     outsideTask: settings.hook,
     specs: reach.includes('address') ? [{ address: settings.address as string }] : [],
     whoAnswers: async () => (settings.hook ? await stillServed(exported.clusterId, names) : []),

@@ -5,7 +5,7 @@ import { isUnused, wantedPorts } from '#features/applications/stack-copies/core/
 import { type StackCopy, stackCopies } from '#features/applications/stack-copies/model.ts';
 import type { CopyRequest } from '#features/applications/stack-copies/schemas.ts';
 import { choosePorts } from '#features/applications/stack-copies/service/choose-ports.ts';
-import { createRelays, isAdmitted } from '#features/applications/stack-copies/service/relays.ts';
+import { createRelays } from '#features/applications/stack-copies/service/relays.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 import { freePort } from '#test/fixtures/free-port.ts';
@@ -86,11 +86,5 @@ describe('the ports of a copy', () => {
     expect(await errorAfter(starter)).toBe('ECONNRESET');
     copies.clear();
     expect(await errorAfter(starter)).toBe('ECONNREFUSED');
-  });
-
-  it('admit no client with a public address', () => {
-    const near = ['127.0.0.1', '192.168.1.7', '::ffff:10.0.0.1', '::1', 'fd00::1'];
-    const far = ['203.0.113.9', '::ffff:203.0.113.9', '2001:db8::1', undefined];
-    expect([...near, ...far].filter((one) => isAdmitted(one))).toEqual(near);
   });
 });

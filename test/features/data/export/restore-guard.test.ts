@@ -5,16 +5,22 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { planCertificates } from '#features/network/https-domains/core/certificate-plan.ts';
 import { domainRestore } from '#features/network/https-domains/restore.ts';
+import { specToStart } from '#features/applications/stack-copies/core/restored.ts';
 import { aboutOf, decodeManifest, type Manifest, sealManifest } from '#features/data/export/manifest.ts';
 import { planGuard, type RestoreMode } from '#features/data/export/restore-guard.ts';
-import { serviceDirectory, WITHHELD_VERSION, withheld } from '#features/network/service-network/core.ts';
+import { serviceDirectory, withheld } from '#features/network/service-network/core.ts';
 import { addressFault } from '#features/network/service-network/views.ts';
 import type { FeatureRestore } from '#features/restore-hooks.ts';
 import { decodeCbor, encodeCbor } from '#model/cbor.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { requiredGrants } from '#model/host-access.ts';
+import { parseTaskDocument } from '#model/task-document.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
 import { nodeId, wallMs } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { NETWORK_PROBLEM_PREFIX } from '#model/released/error-texts.ts';
+import { ISOLATION_VERSION } from '#model/task-isolation.ts';
+import { isInternal } from '#model/task-network.ts';
 import { certificateCluster } from '#test/features/network/https-domains/certificate-fixtures.ts';
 
 const ADDRESS = '198.51.100.50';
@@ -31,7 +37,7 @@ const taskOf = (document: { name: string }): Manifest['tasks'][number] => ({
 const exported: Manifest = { clusterId: 'old', dataKeys: [KEY], settings: {}, tasks: [taskOf(shop)], images: [] };
 const living: FeatureRestore = { ownsRecord: () => false, whoAnswers: async () => ['it answers'] };
 
-async function target(version = WITHHELD_VERSION) {
+async function target(version = ISOLATION_VERSION) {
   const cluster = await certificateCluster(1, version);
   const client = { json: cluster.call } as unknown as ApiClient;
   async function restore(mode: RestoreMode, features: FeatureRestore[] = [], manifest = exported, isFull = true) {
@@ -89,20 +95,60 @@ describe('a restore', () => {
     const { restore, create, claims } = await target();
     await create();
     await restore(undefined, [living]);
-    await expect(restore('rehearse')).rejects.toThrow(`this cluster uses ${SHOP}, ${ADDRESS} already`);
+    await expect(restore('rehearse')).rejects.toThrow(`this cluster uses ${SHOP}, ${ADDRESS}, task:shop already`);
     expect(claims()).toEqual([ADDRESS, SHOP]);
   });
 
-  it('into the same cluster, or of a task that claims nothing, records nothing', async () => {
+  it('into the same cluster records nothing', async () => {
     const { restore, withheld, api } = await target();
     expect((await restore(undefined, [living], { ...exported, clusterId: api.clusterId })).warnings).toEqual([]);
-    const plain = { ...exported, tasks: [taskOf({ name: 'db' })] };
-    expect((await restore(undefined, [living], plain)).warnings).toEqual(['it answers']);
     expect(withheld()).toEqual([]);
   });
 
+  it('beside the original isolates what it restores, and no other task, until it takes over', async () => {
+    const { restore, call, state, api } = await target();
+    const nas = { source: '/srv/nas', target: '/nas' };
+    const documents = [
+      {
+        name: 'web',
+        image: 'web',
+        ports: [{ container: 80, host: 8080, mode: 'ingress' }, '81:81'],
+        networks: [{ name: 'proxy', dockerOn: 'n1' }],
+      },
+      {
+        name: 'vpn',
+        image: 'vpn',
+        networks: ['host'],
+        privileged: true,
+        capAdd: ['NET_ADMIN'],
+        binds: [nas, { source: '/var/run/docker.sock', target: '/s' }],
+      },
+      { name: 'script', command: ['true'] },
+    ];
+    const manifest = { ...exported, tasks: documents.map(taskOf) };
+    expect((await restore(undefined, [living], manifest)).stopped).toEqual(['script']);
+    const [web, vpn, script, own] = [...documents, { name: 'own', image: 'own' }].map((document) => {
+      const parsed = parseTaskDocument(document);
+      return parsed.ok ? parsed.spec : expect.unreachable(JSON.stringify(parsed));
+    }) as [TaskSpec, TaskSpec, TaskSpec, TaskSpec];
+    await call('POST', '/v1/tasks', documents[0]);
+    const [service] = serviceDirectory({ self: api.self, state, facts: new Map(), members: new Map() });
+    for (const spec of [service?.spec, specToStart(state, web)]) {
+      expect(spec?.ports.map(({ hostIp, mode }) => [hostIp, mode])).toEqual(Array(2).fill(['127.0.0.1', undefined]));
+      expect(spec?.networks).toEqual([{ name: 'isolated.proxy', aliases: [], internal: true }]);
+    }
+    expect(service).toMatchObject({ networks: [{ name: 'isolated.proxy' }], spec: { copyOf: {} } });
+    expect(isInternal(specToStart(state, vpn))).toBe(true);
+    expect(requiredGrants(specToStart(state, vpn))).toEqual(['/srv/nas:ro']);
+    expect(specToStart(state, vpn).capAdd).toBeUndefined();
+    expect(() => specToStart(state, script)).toThrow('a process cannot be isolated');
+    expect(specToStart(state, own)).toBe(own);
+    await restore('take-over', [], manifest);
+    for (const spec of [web, vpn, script]) expect(specToStart(state, spec)).toBe(spec);
+  });
+
   it('is refused where earlier peers would not keep it apart, unless it takes over', async () => {
-    const { restore } = await target(WITHHELD_VERSION - 1);
+    const { restore } = await target(ISOLATION_VERSION - 1);
     await expect(restore(undefined, [living])).rejects.toThrow('needs this release on every machine');
     expect((await restore('take-over', [living])).isOn).toBe(false);
     const earlier = { json: () => Promise.reject(new TaskOrgError('not_found', 'no route')) } as unknown as ApiClient;

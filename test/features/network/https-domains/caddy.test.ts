@@ -111,6 +111,7 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
       site('locked.a.example', 1, { directives: 'basic_auth {\n}\nrewrite * /index.php' }),
       { name: 'closed.a.example', port: 80 },
       site('new.example', 1),
+      site('rehearsed.a.example', 1, { isLocal: true }),
     ];
     await load(sites);
   });
@@ -120,6 +121,15 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
     await once(caddy, 'exit');
     for (const server of [dns, ...apps]) server.close();
     rmSync(dir, { recursive: true });
+  });
+
+  it('serves an isolated task only to its own machine', async () => {
+    const other = { localAddress: '127.0.0.9' };
+    expect((await ask('https://rehearsed.a.example/')).body).toBe('app1 /');
+    await expect(
+      ask('https://rehearsed.a.example/', undefined, { 'x-forwarded-for': '127.0.0.1' }, other),
+    ).rejects.toThrow('hang up');
+    expect((await ask('https://www.a.example/', undefined, {}, other)).status).toBe(200);
   });
 
   it.each([

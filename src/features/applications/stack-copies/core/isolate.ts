@@ -72,7 +72,7 @@ function whyLeftOut(spec: TaskSpec): string | undefined {
 }
 
 /** Such a path holds devices, sockets or the state of the kernel, which a private layer cannot protect. */
-const reachesMachine = (bind: Bind): boolean =>
+export const reachesMachine = (bind: Bind): boolean =>
   !isTimeZoneBind(bind) &&
   ((isSystemPath(bind.source) && !bind.source.startsWith('/etc/')) || bindGrants(bind).includes('engine-socket'));
 
@@ -98,7 +98,7 @@ function hostMounts(spec: TaskSpec, isolation: Isolation) {
 }
 
 /** With NET_ADMIN, a container could take the address of a real one. */
-function privileges(spec: TaskSpec) {
+export function privileges(spec: TaskSpec) {
   const plain = { ...spec, binds: [] };
   const lost = requiredGrants(plain).filter((grant) => grant !== 'host-network');
   const isKept = (name: string): boolean =>

@@ -1,8 +1,9 @@
-import { BlockList, connect, createServer, isIPv6 } from 'node:net';
+import { connect, createServer } from 'node:net';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { type Endpoint, formatEndpoint } from '#model/endpoint.ts';
 import type { NodeId } from '#model/ids.ts';
+import { isLocalClient } from '#model/ip-address.ts';
 import type { Log } from '#ports/log.ts';
 import { createListenerSet, listen } from '#services/listeners.ts';
 import { relay, reset } from '#services/relay.ts';
@@ -13,24 +14,6 @@ import { type CopyPort, stackCopies } from '../model.ts';
 
 const MAX_CONNECTIONS = 1024;
 const SOCKET_OPTIONS = { allowHalfOpen: true, noDelay: true };
-
-const PRIVATE = new BlockList();
-for (const range of [
-  '127.0.0.0/8',
-  '10.0.0.0/8',
-  '172.16.0.0/12',
-  '192.168.0.0/16',
-  '100.64.0.0/10',
-  '::1/128',
-  'fc00::/7',
-  'fe80::/10',
-]) {
-  const [network = '', bits] = range.split('/');
-  PRIVATE.addSubnet(network, Number(bits), isIPv6(network) ? 'ipv6' : 'ipv4');
-}
-
-/** A copy sees every relayed client at this machine's private address, which a public client must not get. */
-export const isAdmitted = (address = ''): boolean => PRIVATE.check(address, isIPv6(address) ? 'ipv6' : 'ipv4');
 
 /** Where this machine reaches the port. Undefined if the copy has ended, or the machine is not on the service network. */
 export function targetOf(state: ClusterState, self: NodeId, { task, container }: CopyPort): Endpoint | undefined {
@@ -44,7 +27,8 @@ export function createRelays(state: () => ClusterState, self: NodeId, log: Pick<
   const keyOf = ({ task, hostIp, host }: CopyPort): string => `${task} ${formatEndpoint({ host: hostIp, port: host })}`;
   const open = createListenerSet<CopyPort>(keyOf, async (port) => {
     const server = createServer(SOCKET_OPTIONS, (client) => {
-      const target = isAdmitted(client.remoteAddress) && targetOf(state(), self, port);
+      // The copy sees every client at this machine's private address, which a public client must not get.
+      const target = isLocalClient(client.remoteAddress) && targetOf(state(), self, port);
       if (target) relay(client, connect({ ...SOCKET_OPTIONS, ...target }));
       else reset(client.on('error', () => {}));
     });

@@ -33,8 +33,8 @@ export function restoreCommand(
     .requiredOption('--from <source>', "a directory, a URL, or the name of one of this cluster's off-site targets")
     .option('--only <task...>', 'these tasks alone, with their secrets and networks, and no settings')
     .option('--stack <name>', 'this Compose project alone, likewise')
-    .option('--rehearse', 'leave out floating addresses, the DNS hook, schedules and certificate orders')
-    .addOption(new Option('--take-over', 'turn those on, even if the original cluster answers').conflicts('rehearse'))
+    .option('--rehearse', 'isolate the tasks, and leave out addresses, the DNS hook, schedules and certificate orders')
+    .addOption(new Option('--take-over', 'end that, even if the original cluster answers').conflicts('rehearse'))
     .option('--skip-image <image...>', 'leave these images out; machines pull them from their registry')
     .option('--staging-dir <dir>', 'where downloads wait until all is checked (default: ~/.cache/task-org)');
   addSourceOptions(command).addOption(formatOption('table (plain text), or json (one task a line)'));

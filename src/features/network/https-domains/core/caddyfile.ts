@@ -14,6 +14,8 @@ export interface Site extends Pick<TaskDomain, 'name' | 'port' | 'path' | 'direc
   /** The DNS name of its replicas. Absent: it answers 503. */
   readonly upstream?: string;
   readonly isPage?: true;
+  /** It answers only clients on the machine's loopback. */
+  readonly isLocal?: true;
 }
 
 export interface ProxyInput {
@@ -102,8 +104,19 @@ export function firstRoutes({ sites, thumbprint, trustedProxies }: ProxyInput): 
         set: { 'X-Forwarded-For': ['{http.vars.client_ip}'] },
       }
     : { delete: aliases };
+  const notLocal = {
+    match: sites
+      .filter(({ isLocal }) => isLocal)
+      .map(({ name, path }) => ({
+        host: [name],
+        ...(path && { path: [path, `${path}/*`] }),
+        not: [{ remote_ip: { ranges: ['127.0.0.1', '::1'] } }],
+      })),
+    handle: [{ handler: 'static_response', abort: true }],
+  };
   return [
     ...(thumbprint === undefined ? [] : [challenge]),
+    ...(notLocal.match.length === 0 ? [] : [notLocal]),
     ...(guarded.size === 0 ? [] : [everyAlias]),
     { handle: [{ handler: 'headers', request }] },
   ];

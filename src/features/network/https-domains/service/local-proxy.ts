@@ -10,8 +10,9 @@ import { taskNamed } from '#core/state/task-named.ts';
 import { coalesce } from '#driver/coalesce.ts';
 import type { Endpoint } from '#model/endpoint.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { isolationId } from '#model/task-isolation.ts';
 import type { FeatureContext } from '#features/context.ts';
-import type { Service } from '#features/network/service-network/core.ts';
+import { isWithheld, type Service } from '#features/network/service-network/core.ts';
 import { privateKeyOf } from '../certificates/keys.ts';
 import { ADMIN_ADDRESS, caddyfile, firstRoutes, type Site } from '../core/caddyfile.ts';
 import { accountThumbprint, certificateFor } from '../core/certificates.ts';
@@ -175,14 +176,19 @@ export class LocalProxy {
       const { name, port, path } = route;
       if (closed.has(route)) return { name, port, ...(path && { path }) };
       const hasUpstream = isActive(route) && !foreign.has(route);
-      return { ...route, ...(hasUpstream && { upstream: `${upstreamName(route.task.id)}.${domain}` }) };
+      const isLocal = route.task !== undefined && isWithheld(state, isolationId(route.task.spec));
+      return {
+        ...route,
+        ...(isLocal && { isLocal }),
+        ...(hasUpstream && { upstream: `${upstreamName(route.task.id)}.${domain}` }),
+      };
     });
     const thumbprint = accountThumbprint(state);
     const input = { clusterId, sites, resolver, thumbprint, trustedProxies: settingsOf(state).trustedProxies };
     const text = caddyfile(input);
     const certificates = new Map(routes.map((route) => [route, certificateFor(state, route.name, clock.wall())]));
     const inUse = [...new Set(certificates.values())].filter((one) => one !== undefined);
-    const digest = digestOf([text, thumbprint, inUse.map(({ chain }) => chain)]);
+    const digest = digestOf([text, firstRoutes(input), inUse.map(({ chain }) => chain)]);
     this.#gate.observe(this.#services(), clock.mono());
     if (digest === this.#loaded?.digest) return this.#gate.reset();
     if (this.#loaded && this.#gate.shouldWait(this.#loaded.routes, routes, clock.mono())) return;

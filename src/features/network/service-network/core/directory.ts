@@ -12,7 +12,7 @@ import { viaMachinePorts, viaServiceNetwork } from './faults.ts';
 import { withLoopbackPortsOn } from './loopback-ports.ts';
 import { vipOf } from './records.ts';
 import { asPublishedOn } from './sites.ts';
-import { withoutWithheldAddress } from './withheld.ts';
+import { asNetworkSees, withoutWithheldAddress } from './withheld.ts';
 import { isDraining } from '#model/task-update.ts';
 
 // Where every task can be reached, as this peer sees it. It needs no quorum, so each side of a partition finds its own replicas.
@@ -94,7 +94,8 @@ function isAssigned(state: ClusterState, { taskId, slot, node, generation }: Ser
 export function serviceDirectory(input: DirectoryInput): Service[] {
   const { state } = input;
   const byTask = Map.groupBy(knownReplicas(input), ({ taskId }) => taskId);
-  return Array.from(state.tasks.values(), ({ id, spec }) => {
+  return Array.from(state.tasks.values(), ({ id, spec: recorded }) => {
+    const spec = asNetworkSees(state, recorded);
     const known = (byTask.get(id) ?? []).sort(
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );

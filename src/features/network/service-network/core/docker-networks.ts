@@ -4,6 +4,7 @@ import { isActive } from '#model/records.ts';
 import type { NetworkAttachment } from '#model/task-spec.ts';
 import { relayed, vipOf } from './records.ts';
 import type { Ruleset } from './ruleset.ts';
+import { asNetworkSees } from './withheld.ts';
 
 // Tasks in Docker's own networks, and the relays that connect the two. README.md has the design.
 
@@ -48,7 +49,8 @@ export const dockerContainers = (state: ClusterState) =>
 export function joinedTasks(state: ClusterState, node: NodeId): NetworkMember[] {
   const machine = state.peers.get(node)?.name;
   return [...state.tasks.values()].flatMap((task) => {
-    const { id: taskId, spec } = task;
+    const taskId = task.id;
+    const spec = asNetworkSees(state, task.spec);
     const joined = spec.networks?.filter(({ dockerOn }) => dockerOn !== undefined && dockerOn === machine) ?? [];
     if (joined.length === 0 || !isActive(task)) return [];
     const own = spec.oneOff ? [] : [spec.name, ...(spec.service === undefined ? [] : [`${spec.name}-1`])];

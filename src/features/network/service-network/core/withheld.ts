@@ -3,10 +3,14 @@ import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
+import { isolationId, withIsolatedNetworking } from '#model/task-isolation.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 
 export const WITHHELD_VERSION = 11;
-/** By floating address or domain name: the cluster that a restore left it to. That cluster's own id marks the restore itself. */
+/**
+ * By floating address, domain name or `isolationId`: the cluster that a restore left it to. That cluster's own id marks the restore
+ * itself.
+ */
 export const withheld = defineRecord({ prefix: 'withheld', schema: Str(128), since: WITHHELD_VERSION });
 
 export const isWithheld = (state: ClusterState, id: string | undefined): boolean =>
@@ -16,6 +20,12 @@ export function withoutWithheldAddress(state: ClusterState, spec: TaskSpec): Tas
   if (!isWithheld(state, spec.address)) return spec;
   const { address: _address, ...rest } = spec;
   return rest;
+}
+
+/** The network treats an isolated task as a copy of itself, which reaches no server of its machine and gets no request of a proxy. */
+export function asNetworkSees(state: ClusterState, spec: TaskSpec): TaskSpec {
+  if (!isWithheld(state, isolationId(spec))) return spec;
+  return { ...withIsolatedNetworking(spec), copyOf: { stack: spec.stack ?? '', task: spec.name } };
 }
 
 const Ids = Type.Array(Type.String({ minLength: 1, maxLength: 255 }), { maxItems: 2000 });
