@@ -122,7 +122,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       });
       await schedule().catch((error) => (master === undefined ? Promise.reject(error) : undefined));
       if (master !== undefined) await cut;
-      const outcome = kind === 'good' ? /was updated: app(, db)? / : /was rolled back, with the data from before: app/;
+      const outcome = kind === 'good' ? /was updated: app(, db)? / : /was rolled back, with the data from before/;
       await expect.poll(() => mails().slice(earlier), WAIT).toEqual([expect.stringMatching(outcome)]);
       if (kind === 'good') working = pushedVersion;
       await expectEveryRow();

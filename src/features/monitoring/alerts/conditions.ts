@@ -161,9 +161,7 @@ export const checkAlerts = ({ stack, problems, last }: StackCheckView, open: rea
 };
 
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
-  problem === undefined
-    ? []
-    : [alert('reboot.stopped', 'cluster', 'the reboot stopped. Next: task-org cluster reboot --status')];
+  problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];
 
 /** Returns one alert for each newer image and digest. Both the records and the alert's type exist only from version 11. */
 export const newerImageAlerts = (state: ClusterState, sinceIndex: number): Alert[] =>

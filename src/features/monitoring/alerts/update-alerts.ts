@@ -27,7 +27,8 @@ function updateAlert(type: Alert['type'], stack: string, update: Update): Alert 
   const full = [update.reason && reason, adviseAfter(stack, update)].filter(Boolean).join('. ');
   const fits = full.length <= WEBHOOK_LIMITS.messageLength / 2;
   const advice = fits ? full : `For the next steps: ${status}`;
-  const summary = describeUpdate(stack, { ...update, reason: '' }).slice(
+  const risk = update.state === 'paused' && update.applied?.served ? 'clients may have written to the new version' : '';
+  const summary = describeUpdate(stack, { ...update, reason: risk }).slice(
     0,
     WEBHOOK_LIMITS.messageLength - advice.length - 2,
   );
