@@ -49,6 +49,7 @@ import { createLogService } from './monitoring/logs/service.ts';
 import { createBugReportService } from './monitoring/bug-reports/service.ts';
 import { createMachineHealthService } from './monitoring/machine-health/service.ts';
 import { createNetworkService, createReachabilityService } from './network/service-network/service.ts';
+import { createSiteService } from './network/sites/service.ts';
 import { createLiveRestoreService, createOffsiteService } from './data/offsite/service.ts';
 import { createOutageService } from './monitoring/outages/service.ts';
 import { createWebPageService } from './monitoring/web-page/service.ts';
@@ -166,6 +167,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     copyData,
     network,
     createReachabilityService(ctx),
+    createSiteService(ctx),
     createJoinCodeService(ctx),
     sidecar,
     domains,
