@@ -148,7 +148,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('copies of examples/uploads', { timeout
     const row = card.getByRole('row', { name: /-copy-.*healthy/ });
     const [tab] = await Promise.all([
       page.context().waitForEvent('page', WAIT),
-      row.getByRole('button', { name: /^Open app:/ }).click(),
+      row.getByRole('button', { name: 'Open nginx:80' }).click(),
     ]);
     await tab.getByText('wedding').waitFor();
     await tab.close();
