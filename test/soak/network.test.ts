@@ -206,7 +206,7 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
       const api = new ApiClient({ host: `unix:${join(lab.paths(1).home, 'second/api.sock')}` });
       const status = () => api.get<NetworkStatus>('/v1/network');
       await eventually(async () => (await status()).machines[0]?.problems.join()).toContain('overlaps the route');
-      expect(await net.sh(1, 'nft list tables | grep -c taskorg')).toBe('1');
+      expect(await net.sh(1, 'nft list tables ip | grep -c taskorg')).toBe('1');
       await api.json('POST', '/v1/network', { range: '10.180.0.0/16' });
       await api.json('POST', '/v1/tasks', webServer('guest'));
       const guest = await net.ready('guest', 1, api);
