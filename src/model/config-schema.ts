@@ -199,7 +199,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       transport: oneOf(
         ['auto', 'wireguard', 'vxlan', 'routes'],
         'auto',
-        'Only wireguard encrypts. auto: wireguard if the first machine has it, else vxlan.',
+        'Only wireguard encrypts. auto: wireguard, and a machine that lacks it stays out of the tunnel.',
       ),
       port: whole(
         0,
