@@ -48,6 +48,7 @@ export class Fleet {
   protected readonly known = new Set<number>();
   /** Peers worth asking: up, and not cut off. */
   readonly #reachable = new Set<number>();
+  #isWitness = (_node: number): boolean => false;
   #token = '';
   #asked = 0;
 
@@ -58,6 +59,7 @@ export class Fleet {
   /** Founds the cluster with peer 1, lets the others join at once, and waits for all of them and a master. */
   async form(topology: Topology): Promise<void> {
     const witness = (node: number): boolean => node > topology.peers - topology.witnesses;
+    this.#isWitness = witness;
     await this.#place.launch(1, { witness: witness(1) });
     await this.ready(1);
     const others = Array.from({ length: topology.peers - 1 }, (_, index) => index + 2);
@@ -199,8 +201,10 @@ export class Fleet {
     return (await this.call<{ items: T[] }>(node, { method: 'GET', path, timeoutMs: ASK_TIMEOUT_MS })).items;
   }
 
+  /** A witness has no data key, so it is asked only if no other peer is up. */
   #next(): number {
-    const list = [...this.#reachable];
+    const withKey = [...this.#reachable].filter((node) => !this.#isWitness(node));
+    const list = withKey.length > 0 ? withKey : [...this.#reachable];
     const node = list[this.#asked++ % list.length];
     if (node === undefined) throw new TaskOrgError('unreachable', 'no peer is up');
     return node;
