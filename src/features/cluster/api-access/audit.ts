@@ -92,8 +92,9 @@ export class AuditLog {
     while (this.#queue.length > 0 && !this.#stopped) {
       const entries = this.#queue.slice(0, ACCESS_LIMITS.auditBatch);
       const command = appendAudit.create({ by: driver.peer.self, at: clock.wall() }, { entries });
-      if (clusterSupports(driver.peer.state(), 8) && (await driver.propose(command)).ok)
-        this.#queue.splice(0, entries.length);
+      // A proposal is rejected when the peer stops, as it does right after `node leave`.
+      const done = clusterSupports(driver.peer.state(), 8) && (await driver.propose(command).catch(() => undefined));
+      if (done !== false && done?.ok) this.#queue.splice(0, entries.length);
       else await delay(RETRY_MS, undefined, { ref: false });
     }
   }
