@@ -60,7 +60,7 @@ describe('a start', () => {
       boot: { registered: () => new Map() } as unknown as SupervisorLink,
       post: (event) => void posted.push(event),
       checkHealth: async () => ({ ok: true, output: '' }),
-      log: { ...SILENT_LOG, warn: (fields) => void warnings.push(fields.error) },
+      log: { ...SILENT_LOG, warn: (fields) => void warnings.push(fields.error ?? fields.code) },
       data: () => data as ReturnType<NonNullable<Parameters<typeof createRuntimeDriver>[0]['data']>>,
     });
     driver.run({ type: 'start', ...replica } as unknown as RuntimeEffect);
@@ -100,8 +100,8 @@ describe('a start', () => {
   });
 
   it.each([
-    ['logs a restore that fails too', new Error('bad chunk'), ['Error: bad chunk', 'no engine']],
-    ['does not log the restore that it cancels', undefined, ['no engine']],
+    ['logs a restore that fails too', new Error('bad chunk'), ['Error: bad chunk', 'internal']],
+    ['does not log the restore that it cancels', undefined, ['internal']],
   ])('that fails %s', async (_name, failure, expected) => {
     const beforeStart = (_replica: unknown, _runtime: unknown, signal: AbortSignal) =>
       until(signal).catch((reason: unknown) => Promise.reject(failure ?? reason));

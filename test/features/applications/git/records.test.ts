@@ -934,7 +934,7 @@ describe('a restored cluster', () => {
 
   test('does not follow them in a rehearsal', async () => {
     const exported = exportOf(linked());
-    const probed = { isOwn: false, answers: [], inUse: [], withheld: {} };
+    const probed = { isOwn: false, answers: [], inUse: [], canIsolate: true, withheld: {} };
     const client = { json: async () => probed } as unknown as ApiClient;
     const guard = await planGuard(client, exported, [gitRestore(client, exported)], { mode: 'rehearse', isFull: true });
     expect([guard.isOn, guard.warnings[0]]).toEqual([true, 'left out: following the repository home']);

@@ -64,7 +64,7 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
     log: { warn: (fields: unknown) => warnings.push(fields) },
     driver: {
       ...ctx.driver,
-      peer: { ...ctx.driver.peer, leader: () => ctx.self, facts: () => new Map() },
+      peer: { ...ctx.driver.peer, self: ctx.self, leader: () => ctx.self, facts: () => new Map() },
     },
   } as unknown as ApiContext;
   const needs = async () => ({ images: [], seeds: [], dataOwners: [] });
