@@ -7,9 +7,16 @@ import { confirm } from '#terminal/confirm.ts';
 import { note } from '#terminal/output.ts';
 import { parseSavedRules } from '#features/network/service-network/core.ts';
 import { closings, type EarlierCluster } from './core/closings.ts';
-import { firewallOf } from './core/firewall.ts';
+import { closingRules, firewallOf } from './core/firewall.ts';
 
 const SAVE_TIMEOUT_MS = 20_000;
+
+/** Empty without root. */
+const saveRules = async (): Promise<string> =>
+  (await tryProgram(['iptables-save'], { timeoutMs: SAVE_TIMEOUT_MS })).stdout;
+
+/** The administrator's rules in this machine's DOCKER-USER, if they can keep a client out. */
+export const localClosingRules = async (): Promise<string[]> => closingRules(parseSavedRules(await saveRules()));
 
 /** What a cluster says about itself, over its API or over SSH. */
 export interface ClusterSource {
@@ -40,8 +47,7 @@ export function apiSource(client: ApiClient): ClusterSource {
     firewalls: async () => {
       if (!client.isLocal) return new Map();
       const { self } = await client.get<{ self: string }>('/v1/cluster');
-      const { stdout } = await tryProgram(['iptables-save'], { timeoutMs: SAVE_TIMEOUT_MS });
-      return new Map([[self, stdout]]);
+      return new Map([[self, await saveRules()]]);
     },
   };
 }

@@ -9,6 +9,7 @@ import type { ClusterView } from '#services/api/schemas.ts';
 import { loadProjectTools, type Prepared, type Project } from '#features/applications/compose/client.ts';
 import type { DeployRequest, DeployView } from '#features/applications/compose/schemas.ts';
 import { type AllowNeeds, allowNeeds } from '#features/applications/host-access/client.ts';
+import { localClosingRules } from '#features/network/sites/client.ts';
 import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { measureTree, type TreeSize } from '../copy/mirror.ts';
 import { isOurs } from '../docker/containers.ts';
@@ -22,6 +23,7 @@ import { expectDevices } from './devices.ts';
 import { type EarlierData, earlierData } from './earlier-data.ts';
 import { compareMounts, findBinds } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
+import { expectRulesToHold } from './firewall.ts';
 import { measureNeeds, type TaskNeed } from './needs.ts';
 import { chooseBackups, chooseReceiver, expectRoomOn, expectSendable } from './large-data.ts';
 import {
@@ -83,6 +85,10 @@ export async function planAdoption(
   const enabled = loadProject(found.options);
   const containers = found.containers.filter(({ service }) => enabled.allServices.has(service));
   expectStoppable(found, containers);
+  expectRulesToHold(
+    await localClosingRules(),
+    containers.map(({ container }) => container),
+  );
   const services = [...new Set([...enabled.services.keys(), ...containers.map(({ service }) => service)])];
   const project = loadProject({ ...found.options, services, storage: flags.storage });
   await expectStorable(project, enabled);

@@ -7,7 +7,7 @@ const isJail = (chain: string): boolean => chain.startsWith('f2b-');
 const targetOf = (rule: string): string => / -[jg] (\S+)/.exec(rule)?.[1] ?? '';
 
 /** The administrator's rules in DOCKER-USER and the chains that it calls. None, unless one of them can keep a client out. */
-function closingRules(saved: readonly string[]): string[] {
+export function closingRules(saved: readonly string[]): string[] {
   const chains = new Set([CHAIN]);
   const rules: string[] = [];
   for (const chain of chains)
