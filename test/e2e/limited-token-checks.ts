@@ -84,6 +84,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       'POST /v1/stacks/:name/down': { volumes: [], tasks: [] },
       'POST /v1/stacks/:name/runs': { id: 'run-000000000000', task: {} },
       'POST /v1/stacks/:name/runs/:id/signal': { signal: 'SIGHUP' },
+      'POST /v1/copies/:name/links': { service: 'web', port: 80 },
       'POST /v1/tasks/:task/scale': { replicas: 0 },
       'POST /v1/mounts/projects/:project': { seeds: [], volumes: [] },
       'POST /v1/mounts/projects/:project/binds/:volume/preview': {
