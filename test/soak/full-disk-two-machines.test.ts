@@ -70,7 +70,7 @@ describe.skipIf(lacks('soak', 'root'))('a full disk on one of two machines', { t
     const agent = cluster.agentPid(2);
     keepFull(2);
     await until('node2 is full', WAIT_MS, async () => (await cluster.node(1, 2))?.condition?.includes('is full'), 500);
-    const large = (name: string) => sleeper(name, { env: { A: 'a'.repeat(30_000) }, constraints: ['node.name==none'] });
+    const large = (name: string) => sleeper(name, { env: { A: 'a'.repeat(23_000) }, constraints: ['node.name==none'] });
     // More than the preallocated log and the reserve together.
     for (let i = 0; i < 200; i++) await cluster.call(1, 'POST', '/v1/tasks', large(`task${i}`));
     await until('node2 knows the last task', WAIT_MS, async () => await cluster.task(2, 'task199'), 500);

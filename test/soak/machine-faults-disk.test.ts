@@ -112,7 +112,7 @@ describe.skipIf(lacks('lab', 'program:curl'))("faults of a machine's disks", { t
     const filler = {
       name: 'filler',
       image: BUSYBOX_IMAGE,
-      env: { A: 'a'.repeat(30_000) },
+      env: { A: 'a'.repeat(23_000) },
       constraints: ['node.name==none'],
     };
     await eventually(async () => {

@@ -108,7 +108,7 @@ describe('three peers', () => {
       cluster.fleet.setReachable([3], false);
       // In all, more than the preallocated log holds.
       for (let i = 0; !isStalled() && i < 200; i += 1) {
-        await cluster.fleet.submit(waiting(`full-${i}`, { env: { A: 'a'.repeat(30_000) } }));
+        await cluster.fleet.submit(waiting(`full-${i}`, { env: { A: 'a'.repeat(23_000) } }));
         known.push(`full-${i}`);
       }
       await cluster.peer(3).says(/the store cannot be written/, said);

@@ -249,6 +249,9 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
 
   it('brings a task back from the trash, and deletes one for good', async () => {
     const command = ['sh', '-c', 'trap exit TERM; echo started >>data/log; cat data/log; sleep 600 & wait'];
+    // The secret of an earlier test is there.
+    for (const { id } of (await api<{ items: { id: string }[] }>('GET', '/trash')).items)
+      await api('DELETE', `/trash/${id}`);
     await api('POST', '/tasks', sleeper('diary', { command, volumes: ['data:/data'] }));
     const starts = async () => (await cluster.cli(1, ['logs', 'diary'])).stdout.match(/started/g)?.length;
     await until('it has written', WAIT_MS, async () => (await starts()) === 1);
