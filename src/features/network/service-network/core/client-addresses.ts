@@ -2,7 +2,7 @@ import type { NodeId } from '#model/ids.ts';
 import { PRIVATE_IPV4_RANGES } from '#model/ip-address.ts';
 import { addressAt, gatewayOf, isIpv6, publicRelayAddress, SUBNET_MASK, subnetAt } from './addresses.ts';
 import { CLIENT_TUNNEL_PORT, IS_MARKED, MARK_ENTERED_HERE, markOf, vniOf } from './client-tunnel.ts';
-import { type Topology, vxlanMac } from './links.ts';
+import { OVERHEAD, type Topology, vxlanMac } from './links.ts';
 import type { Ruleset } from './ruleset.ts';
 
 // The rules that let a replica see the address of an outside client that entered at another machine. ../README.md follows such a packet.
@@ -16,6 +16,9 @@ export const PUBLIC_STAND_IN = '192.88.99.254';
 export const CLIENT_PROBE_PORT = 7456;
 /** Marks the tunnel's own packets. It matches no routing rule, and a program cannot set it without privileges. */
 export const MARK_ENCAPSULATED = '0x6e000000';
+
+/** With that of IPv4. */
+const TCP_HEADER_BYTES = 40;
 
 export interface ClientsInput {
   readonly topology: Topology;
@@ -43,7 +46,7 @@ export function clientSourceRules({ range, subnet, gateway }: Topology): string[
 }
 
 export function addClientTunnel({ chains, sets }: Ruleset, { topology, clientPaths }: ClientsInput): void {
-  const { range, gateway, uplink, names, transport, others } = topology;
+  const { range, subnet, gateway, uplink, names, transport, others } = topology;
   if (others.length === 0) return;
   const tunnel = `"${names.clients}"`;
   const subnetOf = (index: number): string => addressAt(subnetAt(range, index), 0);
@@ -75,6 +78,7 @@ export function addClientTunnel({ chains, sets }: Ruleset, { topology, clientPat
     `ct state new ct status dnat ip daddr & ${SUBNET_MASK} @client_subnets ` +
     `ip saddr . ip daddr & ${SUBNET_MASK} != @own_clients ct mark set ${MARK_ENTERED_HERE}`;
   const route = `ct mark ${IS_MARKED} meta mark set ct mark`;
+  const segmentBytes = Math.min(...others.map(({ mtu }) => mtu)) - OVERHEAD.vxlan - TCP_HEADER_BYTES;
   const encapsulated = `udp dport ${CLIENT_TUNNEL_PORT} @th,96,24 ${vniOf(names)}`;
   const fromMachines =
     transport === 'routes' ? `iifname != { "lo", "${names.bridge}" }` : `iifname "${names[transport]}"`;
@@ -95,13 +99,14 @@ export function addClientTunnel({ chains, sets }: Ruleset, { topology, clientPat
       // Other addresses of this machine, such as that of Docker's bridge, may be the other machine's too.
       ...(isIpv6(uplink.address) ? [] : [`ip saddr ${uplink.address} ${enter}`]),
       `ip daddr @gateways tcp dport ${CLIENT_PROBE_PORT} ct mark set ${MARK_ENTERED_HERE}`,
-      route,
+      // This machine's ICMP errors to its own container belong to the connection too.
+      `ip daddr != ${subnet} ${route}`,
     ],
   });
   chains.set('clients_postrouting', {
     hook: 'type filter hook postrouting priority 0',
     rules: [
-      `oifname ${tunnel} tcp flags & syn == syn tcp option maxseg size set rt mtu`,
+      `oifname ${tunnel} tcp flags & syn == syn tcp option maxseg size set ${segmentBytes}`,
       `oifname ${tunnel} meta mark set ${MARK_ENCAPSULATED}`,
     ],
   });
@@ -110,7 +115,8 @@ export function addClientTunnel({ chains, sets }: Ruleset, { topology, clientPat
     rules: [
       `ip daddr @gateways ${encapsulated} meta mark != ${MARK_ENCAPSULATED} drop`,
       // Both directions are then one flow, which a stateful firewall accepts at either end without a rule for the port.
-      `ip daddr @gateways ${encapsulated} udp sport set ${CLIENT_TUNNEL_PORT}`,
+      // The kernel would adjust the absent checksum to a wrong one.
+      `ip daddr @gateways ${encapsulated} udp sport set ${CLIENT_TUNNEL_PORT} udp checksum set 0`,
     ],
   });
   chains.set('clients_input', {

@@ -68,24 +68,24 @@ export const forwardingCommands = ({ names, range, others }: Topology): string[]
  * to it. A marked packet takes the same way in both directions, so any `rp_filter` accepts it.
  */
 export function routingCommands(
-  { names, range, subnet, others }: Topology,
+  { names, range, subnet, uplink, others }: Topology,
   routes: readonly HostRoute[],
   rules: readonly RoutingRule[],
 ): string[] {
   const device = names.clients;
   const tableOf = (index: number): number => firstTable(names) + index;
-  const lines = [`link set ${device} mtu ${Math.max(...others.map(({ mtu }) => mtu)) - OVERHEAD.vxlan} up`];
+  // That of the bridge, so a datagram that reaches a local replica reaches a remote one. The tunnel's own packet is then fragmented.
+  const mtu = uplink.mtu - OVERHEAD.wireguard;
+  const lines = [`link set ${device} mtu ${mtu} up`];
   const wantedRoutes = new Set<string>();
   const selectors = new Map([[tableOf(ENTERED_HERE), `fwmark ${hex(MARK)}/${hex(MARK_MASK)}`]]);
-  for (const { index, mtu } of others) {
+  for (const { index } of others) {
     const remote = subnetAt(range, index);
     const hop = addressAt(remote, 0);
     lines.push(`neigh replace ${hop} lladdr ${vxlanMac(index)} dev ${device} nud permanent`);
     for (const route of [`${remote} table ${tableOf(ENTERED_HERE)}`, `default table ${tableOf(index)}`]) {
       wantedRoutes.add(route);
-      lines.push(
-        `route replace ${route} via ${hop} dev ${device} onlink mtu ${mtu - OVERHEAD.vxlan} proto ${ROUTE_PROTOCOL}`,
-      );
+      lines.push(`route replace ${route} via ${hop} dev ${device} onlink mtu lock ${mtu} proto ${ROUTE_PROTOCOL}`);
     }
     selectors.set(tableOf(index), `from ${subnet} fwmark ${markOf(index)}`);
   }

@@ -2,6 +2,7 @@ import { IsIPv4 } from 'typebox/format';
 import { ipOf } from '#adapters/libp2p/address-book.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
+import { isLocalClient } from '#model/ip-address.ts';
 import type { CheckResult } from '#model/machine-faults.ts';
 import type { MachineCheck } from '#ports/machine-check.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -10,7 +11,7 @@ import { CLIENT_PROBE_PORT } from '../core/client-addresses.ts';
 import { ClientPaths, type ClientProbeResult } from '../core/client-paths.ts';
 import { CLIENT_TUNNEL_PORT, CLIENT_TUNNEL_VERSION } from '../core/client-tunnel.ts';
 import type { Service } from '../core/directory.ts';
-import type { Topology } from '../core/links.ts';
+import type { Topology, Tunnel } from '../core/links.ts';
 import { namesOf } from '../core/paths.ts';
 import { machines } from '../core/records.ts';
 import { PROBE_PORT } from '../model.ts';
@@ -54,15 +55,16 @@ export class ClientRouting {
     const floating = services.flatMap(({ spec: { address }, replicas }) =>
       address === undefined ? [] : replicas.map(({ node }) => ({ node, address })),
     );
-    const ownAddresses = (node: NodeId): string[] => {
+    const ownAddresses = ({ node, nat }: Tunnel): string[] => {
       const published = peer.facts().get(node)?.addresses ?? peer.state().peers.get(node)?.addresses ?? [];
       return [
         ...published.map((multiaddr) => ipOf(multiaddr) ?? ''),
         ...floating.flatMap((one) => (one.node === node ? one.address : [])),
         machines.get(peer.state(), node)?.address ?? '',
-      ].filter(IsIPv4);
+        // Behind NAT, its public address is its router's, and that of every client there.
+      ].filter((address) => IsIPv4(address) && (!nat.there || isLocalClient(address)));
     };
-    return new Map(others.flatMap(({ node }) => (broken.includes(node) ? [] : [[node, ownAddresses(node)]])));
+    return new Map(others.flatMap((one) => (broken.includes(one.node) ? [] : [[one.node, ownAddresses(one)]])));
   }
 
   #isAvailable(): boolean {
