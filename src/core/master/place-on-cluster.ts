@@ -6,7 +6,7 @@ import { slotText } from '../lease/keys.ts';
 import { type PlaceOptions, place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
 import { dataSetLocation } from '../state/data-location.ts';
-import { whyBarred } from '../state/descriptors.ts';
+import { isAway, whyBarred } from '../state/descriptors.ts';
 import { withHostPins } from '../state/host-pins.ts';
 import { peerName } from '../state/peer-name.ts';
 import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts';
@@ -91,9 +91,10 @@ function withInSyncCopies(state: ClusterState, request: PlacementRequest): Place
 
 /** Most tasks open no port on their own machine, and are barred from none. */
 export function withBarredMachines(state: ClusterState, request: PlacementRequest): PlacementRequest {
-  const { ports, address, networks } = request.spec;
-  if (ports.length === 0 && address === undefined && networks?.[0]?.name !== 'host') return request;
-  return { ...request, whyBarred: (node) => whyBarred(state, request.spec, node) };
+  const { spec } = request;
+  const sited: PlacementRequest = { ...request, isAway: (node) => isAway(state, spec, node) };
+  if (spec.ports.length === 0 && spec.address === undefined && spec.networks?.[0]?.name !== 'host') return sited;
+  return { ...sited, whyBarred: (node) => whyBarred(state, spec, node) };
 }
 
 function withMeasuredNeed(state: ClusterState, request: PlacementRequest): PlacementRequest {

@@ -213,6 +213,7 @@ interface Score {
   readonly lacksMemory: number;
   readonly emulated: number;
   readonly lowDisk: number;
+  readonly away: number;
   readonly slowDisk: number;
   readonly lacksCpu: number;
   readonly ofTask: number;
@@ -249,6 +250,7 @@ function scoreOf({ request, spec, image, need }: Prepared, { candidate, images, 
     lacksCpu: data !== 'ready' && needed.cpus + need.cpus > room.cpus + 1e-9 ? 1 : 0,
     emulated: needsEmulation(spec, candidate) ? 1 : 0,
     lowDisk: lacksDiskSpace(request, candidate) ? 1 : 0,
+    away: data !== 'ready' && request.isAway?.(candidate.id) ? 1 : 0,
     slowDisk: hasSlowDisk(request, candidate) ? 1 : 0,
     ofTask: candidate.replicasOf.get(request.taskId) ?? 0,
     data,
@@ -274,6 +276,7 @@ function compareScore(a: Score, b: Score): number {
     a.lacksMemory - b.lacksMemory ||
     a.emulated - b.emulated ||
     a.lowDisk - b.lowDisk ||
+    a.away - b.away ||
     a.ofTask - b.ofTask ||
     a.slowDisk - b.slowDisk ||
     a.lacksCpu - b.lacksCpu ||
@@ -302,7 +305,7 @@ function describeScore(score: Score, { spec }: PlacementRequest): string {
 
 function reasonFor(fits: number, score: Score): string {
   const image = score.imageMissing === 0 ? '' : '; its image has to be fetched';
-  const data = `${score.data === 'elsewhere' && !score.isInSync ? '' : dataWords(score)}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}${score.slowDisk ? '; its disk is slow' : ''}`;
+  const data = `${score.data === 'elsewhere' && !score.isInSync ? '' : dataWords(score)}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}${score.slowDisk ? '; its disk is slow' : ''}${score.away ? '; it is at another site' : ''}`;
   if (fits === 1) return `the only machine that fits${data}`;
   return `${score.ofTask > 0 ? 'least crowded' : 'best'} of ${fits} machines that fit${data}`;
 }

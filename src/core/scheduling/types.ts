@@ -64,6 +64,8 @@ export interface PlacementRequest {
   readonly pathProblems?: ReadonlyMap<NodeId, string>;
   /** Why a machine must not open its ports. */
   readonly whyBarred?: (node: NodeId) => string | undefined;
+  /** Whether a machine is at another site, where the task lacks its own LAN. */
+  readonly isAway?: (node: NodeId) => boolean;
   /** Of a slot with a replicated volume: the only machines that have all of its writes. */
   readonly inSync?: { readonly nodes: readonly NodeId[]; readonly names: string };
   readonly taskId: string;

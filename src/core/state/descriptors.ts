@@ -105,6 +105,11 @@ export function whyBarred(...args: Parameters<NonNullable<ApplyHook['whyBarred']
   return args[0].catalog.hooks.find((hook) => hook.whyBarred)?.whyBarred?.(...args);
 }
 
+/** See `ApplyHook.isAway`. */
+export function isAway(...args: Parameters<NonNullable<ApplyHook['isAway']>>): boolean {
+  return args[0].catalog.hooks.find((hook) => hook.isAway)?.isAway?.(...args) ?? false;
+}
+
 export const seedsOfFeatures = (state: ClusterState): string[] =>
   state.catalog.hooks.flatMap((hook) => (clusterSupports(state, 9) && hook.seedsInUse?.(state)) || []);
 

@@ -127,6 +127,8 @@ export interface ApplyHook {
   awaitsMachine?(state: ClusterState, slot: TaskSlot, isUp: (node: NodeId) => boolean): string | undefined;
   /** Why no replica of the task may be placed on the machine. It continues a sentence about that machine. */
   whyBarred?(state: ClusterState, spec: TaskSpec, node: NodeId): string | undefined;
+  /** Whether the machine is at another site than the one where the task was deployed. */
+  isAway?(state: ClusterState, spec: TaskSpec, node: NodeId): boolean;
   /** The machine was switched off after its last backups, and has not returned since. */
   isOffAndSaved?(state: ClusterState, node: NodeId): boolean;
   /** This feature's long operations. Listing them must take time in proportion to their number. */

@@ -1,9 +1,10 @@
-import { execFileSync } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import Table from 'cli-table3';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { nodeName } from '#chaos/scenario/fleet.ts';
 import { mustRun } from '#chaos/scenario/hosts/command.ts';
 import { requireTool } from '#chaos/scenario/hosts/requirements.ts';
@@ -25,6 +26,7 @@ const MEMBERS = [FIRST, SECOND, AWAY];
 const CLUSTER_ADDRESS = '10.227.0.60';
 /** A router forwards their connections, so they arrive with these. */
 const OUTSIDER = { v4: '198.51.100.7', v6: '2001:db8::7' };
+const AWAY_ROUTER = '192.168.1.254';
 const NOBODY = '65534';
 const WAIT = { timeout: 90_000, interval: 500 };
 const NEEDS = [
@@ -293,6 +295,24 @@ describe.each([
     it('by nobody else after a move to the other site', async () => {
       await moveTo(AWAY);
       await expectSubsetOfDocker('moved');
+    });
+
+    it('there by datagrams that fill a packet or need several', async () => {
+      const sizes = [1400, 4000].map((bytes) => ({ ...PORTS.UDP, host: lab.address(FIRST), bytes }));
+      expect(await ask({ host: CLIENTS, addresses: [] }, sizes)).toEqual(['answer as itself', 'answer as itself']);
+    });
+
+    it("and does not reach that site's LAN or machine itself", async () => {
+      const server = "http.createServer((_, reply) => reply.end()).listen(7777, () => console.log('open'))";
+      const { logFile } = await lab.spawn(AWAY, 'server', [process.execPath, '-e', server]);
+      const router = spawn('ip', ['netns', 'exec', `${prefix}-r${AWAY}`, process.execPath, '-e', server]);
+      onTestFinished(() => void router.kill());
+      await once(router.stdout, 'data');
+      await expect.poll(() => readFileSync(logFile, 'utf8'), WAIT).toContain('open');
+      const targets = [lab.address(AWAY), AWAY_ROUTER].map((host) => ({ host, port: 7777 }));
+      const enter = ['nsenter', '-n', '-t', (await container('site-web')).pid];
+      expect(await ask({ host: AWAY, addresses: [] }, targets)).not.toContain('closed');
+      expect(await ask({ host: AWAY, addresses: [], enter }, targets)).toEqual(['closed', 'closed']);
     });
 
     it('in a copy only on the machine where that was started', async () => {

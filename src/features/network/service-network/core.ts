@@ -28,3 +28,4 @@ export {
   publishers,
   SITE_LIMITS,
 } from './core/sites.ts';
+export { isAway } from './core/other-sites.ts';

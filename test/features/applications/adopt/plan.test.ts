@@ -46,6 +46,7 @@ describe('the fate of a bind', () => {
   const stopped = { isRunning: false, project: 'tv' };
 
   it.each<[string, FoundBind[], string, Partial<BindContext>?]>([
+    ["a folder with the peer's data directory in it", [bind('/home/me')], 'host', { dataDir: '/home/me/.task-org' }],
     [
       'written folders',
       [bind('data'), bind('/srv/large'), bind('new', { kind: 'missing' })],

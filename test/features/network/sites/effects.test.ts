@@ -104,6 +104,46 @@ describe('a replica may run on the VM', () => {
   });
 });
 
+it('a service prefers its own site, and reaches the LAN of another only if it was sent there', () => {
+  const { state, up, specOf } = twoHomes();
+  up('shop', 'a', {
+    db: DB,
+    pinned: { ...DB, ports: [], constraints: ['node.name==x'] },
+    all: { ...DB, ports: [], publishOn: 'all' },
+  });
+  const placedOn = (...names: string[]) => {
+    const request = withBarredMachines(state, { taskId: 'db', slot: 0, spec: specOf('shop-db'), avoid: new Map() });
+    const busy = names.map(candidate).map((one) => ({ ...one, load: one.name === 'b' ? 1 : 0 }));
+    const [placed] = place([request], busy, { imagesElsewhere: ['db'] });
+    return placed?.ok && placed.node;
+  };
+  expect([placedOn('vm', 'x', 'b'), placedOn('vm')]).toEqual(['b', 'vm']);
+  const closedOn = (self: string) =>
+    Object.fromEntries(
+      serviceDirectory({ self: nodeId(self), state, facts: new Map(), members: new Map() }).flatMap(
+        ({ spec, closedSubnets }) => (closedSubnets ? [[spec.name, closedSubnets]] : []),
+      ),
+    );
+  expect(closedOn('b')).toEqual({});
+  expect(closedOn('x')).toEqual({ 'shop-db': ['192.168.1.0/24'], 'shop-all': ['192.168.1.0/24'] });
+  expect(closedOn('vm')['shop-db']).toEqual([]);
+});
+
+it("a port at a machine's address keeps its replica on that machine", () => {
+  const { state, submit, specOf } = twoHomes();
+  const rejectedOn = (hostIp: string, name: string) => {
+    submit(`web${state.applied}`, 'a', { ...DB, ports: [{ ...HOST_PORT, hostIp }] });
+    const spec = specOf(`web${state.applied - 1}`);
+    return withBarredMachines(state, { taskId: 'web', slot: 0, spec, avoid: new Map() }).whyBarred?.(nodeId(name));
+  };
+  expect(rejectedOn('192.168.1.10', 'b')).toBe('lacks the address 192.168.1.10 of its port');
+  expect([rejectedOn('192.168.1.10', 'a'), rejectedOn('127.0.0.1', 'b'), rejectedOn('192.168.1.99', 'b')]).toEqual([
+    undefined,
+    undefined,
+    undefined,
+  ]);
+});
+
 const candidate = (name: string): Parameters<typeof place>[1][number] => ({
   ...{
     id: nodeId(name),
@@ -158,8 +198,8 @@ it('plans and listings say where a port answers, why, and what opens it elsewher
   cluster.settle();
   const spec = taskSpec({ ...DB, name: 'shop-db', stack: 'shop' });
   expect(siteWarnings(state, spec, nodeId('a'))).toEqual([
-    'shop-db does not answer on vm, x, which are not on the LAN of a, where it was deployed; to publish it there, add x-task-org: { publishOn: [vm, x] }',
-    'shop-db does not answer on b, which lacks the firewall rules that a has in DOCKER-USER; to publish it there, add x-task-org: { publishOn: [b] }',
+    'shop-db is not published on vm, x, which are not on the LAN of a, where it was deployed; to publish it there, add x-task-org: { publishOn: [vm, x] }',
+    'shop-db is not published on b, which lacks the firewall rules that a has in DOCKER-USER; to publish it there, add x-task-org: { publishOn: [b] }',
   ]);
   expect(siteWarnings(state, { ...spec, publishOn: ['vn'] }, nodeId('a')).join()).toContain('no machine is named vn');
   cluster.submit('web', 'a', { ...DB, ports: [HOST_PORT] });

@@ -36,6 +36,8 @@ export interface BindContext {
   /** The project's Compose files. */
   readonly files: readonly string[];
   readonly others: readonly OtherUser[];
+  /** The peer's, with symbolic links resolved. */
+  readonly dataDir?: string;
   /** The largest size at which a folder fits on both this machine and a second machine. */
   readonly maxBytes: (storedAs: string) => number;
   readonly measure: (realPath: string) => Promise<TreeSize>;
@@ -122,11 +124,16 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   return { bind, size, as: 'copied', reason: isWritten(bind, all) ? what : 'only read' };
 }
 
-function obstacleTo(bind: FoundBind, all: readonly FoundBind[], { files, others }: BindContext): string | undefined {
+function obstacleTo(
+  bind: FoundBind,
+  all: readonly FoundBind[],
+  { files, others, dataDir }: BindContext,
+): string | undefined {
   const parts = all.filter((one) => contains(bind, one));
   const written = isWritten(bind, all);
   if (bind.kind === 'special' || isMachinePath(bind.path) || isMachinePath(bind.realPath))
     return 'it belongs to the machine';
+  if (dataDir !== undefined && isWithin(dataDir, bind.realPath)) return "the peer's data directory is in it";
   const left = parts.find(({ chosen }) => staysOnHost(chosen));
   if (left !== undefined) return `${left.storedAs} in it is ${left.chosen}`;
   if (parts.some((one) => one.isOnNetwork) && bind.chosen === undefined) return 'it is on a network file system';

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { realpath } from 'node:fs/promises';
 import { isAbsolute, posix } from 'node:path';
 import type Docker from 'dockerode';
 import type { ApiClient } from '#client/api-client.ts';
@@ -114,6 +115,7 @@ export async function planAdoption(
   const sizes = new Map<string, TreeSize>();
   const ctx: BindContext = {
     files: project.files,
+    dataDir: await realpath(peer.dataDir).catch(() => peer.dataDir),
     others: await findOtherUsers(
       client,
       project,

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
+import { formatEndpoint } from '#model/endpoint.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { onlyOn } from '#model/task-sites.ts';
 import { summarizeReplication } from '#features/data/replication/text.ts';
@@ -123,7 +124,10 @@ export function psCommand(compose: Command): void {
       ...domains.map((domain) => `https://${domain}`),
       ...ingress.map((port) => `*:${port}${onlyOn(publishedOn)}`),
       ...[...loopbackPorts, ...ports]
-        .map(({ host, container, protocol }) => `${host}->${container}/${protocol}`)
+        .map(
+          ({ hostIp, host, container, protocol }) =>
+            `${hostIp ? formatEndpoint({ host: hostIp, port: host }) : host}->${container}/${protocol}`,
+        )
         .filter((port) => !ingress.includes(port)),
     ];
     printList(

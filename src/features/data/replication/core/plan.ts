@@ -23,6 +23,8 @@ export interface PlanInput {
   readonly siblings?: readonly (VolumeRecord & { readonly choosesFirst: boolean; readonly isAwaited: boolean })[];
   /** The machines that must not hold the data. An in-sync copy on one of them stays until another machine can replace it. */
   readonly excluded?: readonly NodeId[];
+  /** Whether a machine is at another site than the task. A new copy goes there last, since the task would follow it. */
+  readonly isAway?: (node: NodeId) => boolean;
   /** The targets so far. */
   readonly current: readonly NodeId[];
   /** Machines that have failed to follow this volume of late. */
@@ -111,6 +113,7 @@ export function planCopies(input: PlanInput): CopyPlan {
       !input.failing.includes(node),
       input.shared?.includes(node) === true,
       (input.hasRoom?.(node) ?? true) && (isMember(node) || hasSpace(node)),
+      isMember(node) || current.includes(node) || !zones.has(zoneOf(node)) || !input.isAway?.(node),
       !isMovable || !input.siblings?.length || mayAttract(node),
       isMovable ? -crowdOn(node, input) : 0,
       savesBackup(node) && (isMember(node) || volume.stale.includes(node)),

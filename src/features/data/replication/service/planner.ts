@@ -1,4 +1,5 @@
 import { excludedFrom } from '#core/backup/exclusions.ts';
+import { isAway } from '#core/state/descriptors.ts';
 import { holdersWithOwn } from '#core/backup/whole-backups.ts';
 import { sharedCopyMachines } from '#core/state/followers.ts';
 import type { ClusterView } from '#core/master/cluster-view.ts';
@@ -160,6 +161,7 @@ export class Planner {
       shared: owner ? sharedCopyMachines(view.state, owner.task) : [],
       siblings: siblingsOf(view.state, set),
       excluded: excludedFrom(view, set),
+      isAway: (node) => owner !== undefined && isAway(view.state, owner.task.spec, node),
       current: memory.targets,
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.

@@ -10,6 +10,7 @@ import { networksOf } from '#model/task-network.ts';
 import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
 import { viaMachinePorts, viaServiceNetwork } from './faults.ts';
 import { withLoopbackPortsOn } from './loopback-ports.ts';
+import { closedSubnets } from './other-sites.ts';
 import { vipOf } from './records.ts';
 import { asPublishedOn } from './sites.ts';
 import { asNetworkSees, withoutWithheldAddress } from './withheld.ts';
@@ -48,6 +49,8 @@ export interface Service {
   readonly isOffline?: true;
   /** The ports that this machine does not publish, and that `spec` therefore lacks. */
   readonly unpublished?: TaskSpec['ports'];
+  /** Present if it was deployed at another site: the LANs of this machine. */
+  readonly closedSubnets?: readonly string[];
   readonly vip: string | undefined;
   readonly networks: readonly NetworkAttachment[];
   /** Those that may have open connections: starting, unhealthy and stopping ones too. */
@@ -109,6 +112,7 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     const preferred = new Set(viaServiceNetwork(attached, input));
     const targets = inRotation(usable.filter((one) => !one.address || preferred.has(one)));
     const isClosed = refusesClients(state, spec);
+    const closed = closedSubnets(state, spec, input.self);
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
@@ -125,6 +129,7 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       ),
       ...(isClosed && { isClosed }),
       ...(isClosed && isOffline(state, spec) && { isOffline: true }),
+      ...(closed && { closedSubnets: closed }),
       vip: vipOf(state, id),
       networks: networksOf(spec),
       replicas: targets.length > 0 ? reachable : known,

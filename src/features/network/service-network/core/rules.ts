@@ -9,6 +9,7 @@ import { addressesOf, type Service } from './directory.ts';
 import { dockerNetworkId } from './docker-networks.ts';
 import { fixedAddressIndex } from './fixed-addresses.ts';
 import type { Topology } from './links.ts';
+import { otherSiteChains } from './other-sites.ts';
 import { addPublishedPorts, type PortsInput } from './published-ports.ts';
 import { balance, type Chain, type Ruleset } from './ruleset.ts';
 import { countingChains, PROBE_COUNTERS } from './forwarding.ts';
@@ -58,6 +59,7 @@ export function buildRules(input: RulesInput): Ruleset {
   addFixedAddresses(ruleset, input, local);
   addWaysOut(ruleset, input, local);
   addCopies(ruleset, input, local);
+  for (const [name, chain] of otherSiteChains(input.topology, local)) ruleset.chains.set(name, chain);
   for (const [name, chain] of Object.entries(accessChains(input.topology, local, foreignTraffic(input.topology))))
     ruleset.chains.set(name, chain);
   return ruleset;

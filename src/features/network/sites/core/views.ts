@@ -60,12 +60,15 @@ export function siteWarnings(state: ClusterState, spec: TaskSpec, self: NodeId):
   const origin = origins.get(state, originKey(spec)) ?? firstOrigin(state, spec, self);
   // Whoever has chosen machines knows of the others.
   if (origin === undefined || spec.publishOn !== undefined) return unknown;
-  const members = [...state.peers.values()].filter(({ witness }) => !witness);
+  // One that has just joined reports its LAN in a moment.
+  const members = [...state.peers.values()].filter(
+    ({ nodeId, witness }) => !witness && machineSites.get(state, nodeId),
+  );
   const excluded = Map.groupBy(members, ({ nodeId }) => exclusionOf(state, spec, nodeId, origin));
   return (['site', 'firewall'] as const).flatMap((why) => {
     const names = (excluded.get(why) ?? []).map(({ name }) => name).sort();
     if (names.length === 0) return [];
-    const verb = opensOwnPorts(state, spec) ? 'neither runs nor answers' : 'does not answer';
+    const verb = opensOwnPorts(state, spec) ? 'neither runs nor answers' : 'is not published';
     const cause = describeExclusion(why, origin.name, names.length === 1);
     return `${spec.name} ${verb} on ${shortList(names, 5)}, which ${cause}; to publish it there, add ${publishOnLine(spec, names)}`;
   });

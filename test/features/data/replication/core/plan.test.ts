@@ -47,6 +47,9 @@ function plan(machines: Machines, more: object = {}) {
 const left = (bytes: Record<string, number>) => new Map(Object.entries(bytes));
 
 test.each<[string, Machines, object, string]>([
+  ['a new copy goes to the own site', {}, { isAway: (id: string) => id !== 'e' }, 'e'],
+  ['also if another machine is there', {}, { isAway: (id: string) => id !== 'b' }, 'b'],
+  ['a copy at another site stays', { inSync: 'ad' }, { isAway: (id: string) => id === 'd' }, 'd'],
   ['a member stays', { inSync: 'ad', stale: 'b' }, {}, 'd'],
   ['a machine that returns comes before a new one', { stale: 'c' }, { current: ['b'] }, 'c'],
   ['a full disk gets no copy', { stale: 'c', full: 'cde' }, {}, 'b'],
