@@ -30,7 +30,7 @@ export async function benchForwardedClients(context: BenchContext): Promise<Benc
       await lab.spawn(REPLICA, 'echo', [...enter, process.execPath, '-e', ECHO_SERVER]);
       const [entry, client] = [lab.address(ENTRY), lab.address(CLIENT)];
       const subnet = (await net.ready('sink')).address.replace(/\d+$/, '0');
-      const table = await net.sh(ENTRY, "nft list tables | grep -o 'taskorg_.*'");
+      const table = await net.sh(ENTRY, "nft list tables ip | grep -o 'taskorg_.*'");
 
       // The rules translate a client that they take for the replica's own machine.
       const element = `ip ${table} own_clients '{ ${client} . ${subnet} }'`;
