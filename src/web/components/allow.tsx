@@ -1,5 +1,6 @@
 import { useState } from 'preact/hooks';
 import type { AllowListView, AllowResult } from '#features/applications/host-access/schemas.ts';
+import { describeUser } from '#features/applications/host-access/text.ts';
 import type { MissingGrants } from '#services/api/schemas.ts';
 import { ApiError, call } from '../state/api.ts';
 import { useList } from '../state/query.ts';
@@ -25,16 +26,6 @@ function describe({ entry }: { entry: string }): string {
   if (entry.startsWith('/'))
     return `${entry.endsWith(':ro') ? 'Reading' : 'Reading, changing and deleting'} everything in this path.`;
   return GRANTS[entry] ?? 'This Linux capability. Some, such as SYS_ADMIN, give full control of the machine.';
-}
-
-function describeUser({
-  stack,
-  task,
-  isForPeer,
-}: Partial<Record<'stack' | 'task', string | undefined>> & { isForPeer?: boolean }): string {
-  if (stack !== undefined) return `stack ${stack}`;
-  if (task !== undefined) return `task ${task}`;
-  return isForPeer ? 'the peer only' : 'every task';
 }
 
 const COLUMNS = { Entry: ({ entry }: { entry: string }) => <code>{entry}</code>, Grants: describe };

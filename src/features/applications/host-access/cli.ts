@@ -3,6 +3,7 @@ import { GRANT_FORMS } from '#model/host-access.ts';
 import { clientAction, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { type ListOptions, print, printList, printWarnings } from '#terminal/output.ts';
 import { changeAllowLists, readAllowLists } from './client.ts';
+import { describeUser } from './text.ts';
 
 interface ChangeOptions {
   readonly all?: boolean;
@@ -12,24 +13,12 @@ interface ChangeOptions {
   readonly format: string;
 }
 
-interface User {
-  readonly stack?: string | undefined;
-  readonly task?: string | undefined;
-  readonly isForPeer?: boolean;
-}
-
 const SOURCES = { configuration: 'its configuration', machine: 'task-org allow', all: 'task-org allow --all' };
 const ADD_HELP = `\nEntries: ${GRANT_FORMS}\n${examples(
   'task-org allow --stack plex /srv/media:ro',
   'task-org allow --all --task clock host-network cap:SYS_TIME',
   'task-org allow --node node2 /mnt/usb',
 )}`;
-
-function describeUser({ stack, task, isForPeer }: User): string {
-  if (stack !== undefined) return `stack ${stack}`;
-  if (task !== undefined) return `task ${task}`;
-  return isForPeer ? 'the peer only' : 'every task';
-}
 
 function changeCommand(command: Command, action: 'add' | 'remove'): void {
   command
