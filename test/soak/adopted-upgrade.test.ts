@@ -240,7 +240,7 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
   });
 
   it('is ejected to Docker with all that was written', async () => {
-    await sh(CURRENT, 'task-org eject --yes');
+    await sh(CURRENT, 'task-org eject --yes --leave shop-app:/cgi-bin --leave shop-notes:/cgi-bin');
     const names = await Promise.all(HOSTS.map((host) => lab.runningContainers(host)));
     expect(names.map((list) => list.toSorted())).toEqual([['shop-app-1', 'shop-notes-1'], [], []]);
     await expectRows();

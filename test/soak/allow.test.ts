@@ -68,7 +68,11 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
     await ok(1, ['service', 'update']);
     expect(await shell(1, `cat ${FILE}`)).toContain('allowFromCluster');
     await shell(2, `echo 'allow: [host-uts]' >>${FILE}`);
-    await shows(1, ['allow', 'ls'], /node1 +host-ipc +its configuration\nnode2 +host-uts +its configuration/);
+    await shows(
+      1,
+      ['allow', 'ls'],
+      /node1 +host-ipc +its configuration +every task\nnode2 +host-uts +its configuration/,
+    );
     await shows(1, ['allow', 'host-ipc'], /allowed on node1/);
     expect(await ok(1, ['allow', 'host-pid'])).toBe('allowed on node1: host-pid\n');
   });

@@ -29,7 +29,7 @@ describe.skipIf(lacks('release'))('an export directory of an earlier release', {
       });
     const ok = async (of: TestCluster, ...args: string[]): Promise<string> => {
       const ran = await of.cli(1, args);
-      expect(ran, args.join(' ')).toMatchObject({ code: 0 });
+      expect(ran, `${args.join(' ')}: ${ran.stderr}`).toMatchObject({ code: 0 });
       return ran.stdout;
     };
     const dir = join(cluster.dir, 'export');
@@ -65,7 +65,7 @@ describe.skipIf(lacks('release'))('an export directory of an earlier release', {
       expect(filesIn(dir)).toEqual(before);
     }
 
-    await ok(cluster, ...exportAll, '--keep', '1');
+    await ok(cluster, ...exportAll, '--keep', '1', '--yes');
     const storedBytes = filesIn(dir)
       .filter((line) => /\/(bafkrei\w+|[0-9a-f]{32}) /.test(line))
       .reduce((sum, line) => sum + Number(line.split(' ').at(-1)), 0);

@@ -233,7 +233,13 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
         backup: '10s',
         ...NOT_ON_FIRST,
       };
-      const app = { name: 'app', image: POSTGRES_IMAGE, command: '/bin/busybox sleep 9999', ...onHost(1) };
+      const app = {
+        name: 'app',
+        image: POSTGRES_IMAGE,
+        command: '/bin/busybox sleep 9999',
+        stopSignal: 'SIGKILL',
+        ...onHost(1),
+      };
       await net.run(db, app);
       const psql = (host: string, query: string) =>
         `${postgresProgram('psql')} -XAtc '${query}' 'host=${host} user=postgres connect_timeout=2'`;
