@@ -162,6 +162,27 @@ describe('each kind of data location', () => {
   });
 });
 
+describe('advice', () => {
+  const machines = (count: number): Partial<NodeView>[] =>
+    Array.from({ length: count }, (_, i) => ({ name: `n${i + 1}`, status: 'alive' }));
+  const withData = (task: TaskView, data: object): TaskView =>
+    ({ ...task, data: { ...task.data, ...data } }) as TaskView;
+  const alone = (): TaskView => ({
+    ...withData(upgraded({ inSync: [N1] }).taskView(), { copies: 0 }),
+    state: 'running',
+  });
+
+  it('is what the lack of a copy is only while no machine could take it', () => {
+    expect(status([alone()], machines(1)).problems).toMatchObject([{ kind: 'data', isAdvice: true }]);
+    expect(status([alone()], machines(2)).problems.map(({ isAdvice }) => isAdvice)).toEqual([undefined]);
+  });
+
+  it('does not hide a fault', () => {
+    const { problems } = status([withData(alone(), { error: 'disk full' })], machines(1));
+    expect(problems).toEqual([{ kind: 'data', name: 'db', problem: 'backup: disk full', next: 'task-org why db' }]);
+  });
+});
+
 describe('machines', () => {
   it('get advice to run doctor only if they are known to be on', () => {
     const advice = (state: string) => status([], [{ name: 'b', status: state }]).problems[0]?.next;

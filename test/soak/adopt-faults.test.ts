@@ -235,7 +235,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))('adop
   it('survives a kill of the command', async () => {
     await reach('kill');
     signalAll('SIGKILL');
-    expect(await projects[0]?.sh('task-org status')).toContain('next: task-org adopt kill-first-copy');
+    expect(await projects[0]?.sh('! task-org status')).toContain('next: task-org adopt kill-first-copy');
     expect(await recover()).toEqual(['docker', 'docker', EITHER, EITHER, 'cluster']);
   });
 

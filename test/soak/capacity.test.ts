@@ -25,7 +25,7 @@ describe.skipIf(lacks('soak', ...UNEQUAL_NEEDS))('unequal machines', { timeout: 
     await eventually(async () => (await shortfalls()).map(({ waiting }) => waiting)).toEqual([
       ['p1', 'p2', 'p3', 'p4'],
     ]);
-    expect(await home().taskOrg(1, 'status')).toMatch(
+    expect(await home().status(1)).toMatch(
       /GiB of memory would be missing: p1, p2, p3, p4 would wait\n {2}next: add a machine/,
     );
     await cutPower(['p5', 'p6']);

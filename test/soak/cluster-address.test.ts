@@ -62,6 +62,9 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', ...PROGRAMS))('one address', { tim
   const alive = (): number[] => HOSTS.filter((host) => lab.isUp(host));
   const curl = (host: number, url: string) => net.sh(host, `curl -sS --noproxy "*" -m 1 '${url}'`);
 
+  const status = async (): Promise<string> =>
+    (await cli(['--host', `unix:${net.fleet.socketPath(alive()[0] ?? 1)}`, 'status'])).stdout;
+
   async function taskOrg(line: string, input = ''): Promise<string> {
     const { code, stdout, stderr } = await cli(
       ['--host', `unix:${net.fleet.socketPath(alive()[0] ?? 1)}`, ...line.split(' ')],
@@ -107,7 +110,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', ...PROGRAMS))('one address', { tim
   }, 180_000);
 
   it('is offered once a port is published', async () => {
-    expect(await taskOrg('status')).not.toContain(OFFER);
+    expect(await status()).not.toContain(OFFER);
     const loopback = { container: 80, everyMachine: true };
     const ports = [
       { host: 8080, container: 80, mode: 'ingress' },
@@ -116,7 +119,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', ...PROGRAMS))('one address', { tim
       '8081:80',
     ];
     await net.run(webServer('app', { ports }));
-    await expect.poll(() => taskOrg('status'), WAIT).toContain(OFFER);
+    await expect.poll(status, WAIT).toContain(OFFER);
   });
 
   it.each([
@@ -137,7 +140,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', ...PROGRAMS))('one address', { tim
       ports: [{ task: 'app', port: '8080/tcp' }],
       unserved: [{ task: 'app', port: '8081/tcp' }],
     });
-    expect(await taskOrg('status')).not.toContain(OFFER);
+    expect(await status()).not.toContain(OFFER);
     expectUdp = await startUdp(OUTSIDE, FLOATING, 5300);
     const udp = { container: 53, protocol: 'udp' };
     const ports = [

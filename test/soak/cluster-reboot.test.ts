@@ -135,7 +135,8 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
     await lab.run(host, ['rm', '/run/refuse']);
     expect(await reboot(['--if-required', '--timeout', '45s'], { staysOff: true })).toContain('not back after 45s');
     expect(orders).toEqual([`reboot ${host}`]);
-    const status = await taskOrg('status');
+    const { stdout: status, code } = await cluster.exec(anyHost(), ['status']);
+    expect(code).toBe(1);
     report(status);
     expect(status).toContain(`the reboot stopped: node${host}`);
     expect(await taskOrg('why', 'local')).toContain(`waits for node${host}`);
@@ -161,7 +162,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
       .toContain('not back from its shutdown');
     // Longer than a failover takes.
     await delay(15_000);
-    report(await taskOrg('status'));
+    report((await cluster.exec(anyHost(), ['status'])).stdout);
     await powerOn(last);
     await expectAllWrites('before-shutdown');
     expect(HOSTS.filter((host) => existsSync(orderFile(host)))).toEqual([]);

@@ -199,7 +199,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
     await expect
       .poll(() => list('domain ls'), WAIT)
       .toMatchObject([{ machines: [nodeName(2), nodeName(3)], problems: [expect.stringContaining(problem)] }]);
-    await expect.poll(() => taskOrg('status'), WAIT).toContain(problem);
+    await expect.poll(async () => (await cli(['status'])).stdout, WAIT).toContain(problem);
     // The proxy tries to start again meanwhile.
     for (let i = 0; i < 40; i++) expect(await curl(1, `http://${SHOP}/`)).toBe('old');
     await lab.run(1, ['docker', 'rm', '-f', 'old']);

@@ -63,7 +63,7 @@ it.skipIf(lacks('lab', REGISTRY_NEEDS))('finds newer images in real registries',
   await expect.poll(states, POLL).toEqual(['running', 'running']);
 
   const pulled = open.requests().length;
-  await cli(['status']);
+  await exec(['status']);
   expect(await outdated('--status')).toEqual(['shop not-asked', 'wiki not-asked']);
   expect(await outdated()).toEqual(['shop current', 'wiki current']);
   expect(open.requests().slice(pulled)).toEqual(['HEAD /v2/shop/manifests/1']);

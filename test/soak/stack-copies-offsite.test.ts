@@ -99,8 +99,8 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
     it("takes Compose's commands in the real project's folder, and leaves no logs and nothing in the trash", async () => {
       const { name } = await begin();
       expect(await taskOrg('compose', 'ls')).toMatch(new RegExp(`COPY OF[^]*${name} .* shop `));
-      expect(await taskOrg('status')).toContain(`Copies    ${name} of shop`);
-      expect(await taskOrg('status', '--format', 'json').then((text) => JSON.parse(text).tasks)).toEqual({
+      expect((await attempt('status')).stdout).toContain(`Copies    ${name} of shop`);
+      expect(await attempt('status', '--format', 'json').then(({ stdout }) => JSON.parse(stdout).tasks)).toEqual({
         running: 2,
       });
       expect(await taskOrg('compose', '-p', name, 'logs', 'db')).toContain('ready to accept connections');
@@ -169,7 +169,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
         await taskOrg('try', '--rm', name);
       }
       expect(await taskOrg('try', 'shop', '--check', '--offsite')).toContain('started from its');
-      expect(await taskOrg('status')).toContain('Checks    shop: started from its backups');
+      expect((await attempt('status')).stdout).toContain('Checks    shop: started from its backups');
       expect(await taskOrg('secret', 'ls', '-q')).toBe('');
     });
   },

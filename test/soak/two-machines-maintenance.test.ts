@@ -21,7 +21,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
 
     async function expectEveryWrite(): Promise<void> {
       await expect
-        .poll(() => cluster.taskOrg(1, 'status'), WAIT)
+        .poll(async () => (await cluster.exec(1, ['status'])).stdout, WAIT)
         .toMatch(/either machine can take over.*at risk in 0 of 1(?!.*data of)/s);
       await cluster.moreWrites();
       const acknowledged = cluster.writes('ok');

@@ -231,7 +231,12 @@ export function statusCommand(program: Command): void {
     .command('status')
     .description('show machines, tasks, data at risk, and what to do next')
     .addOption(formatOption('table (plain text), or json'))
-    .addHelpText('after', examples('task-org status', 'task-org status --format json'));
+    .addHelpText(
+      'after',
+      `
+It exits with 1 if it finds a problem. Advice does not count, such as to add a machine or a tie-breaker.
+${examples('task-org status', 'task-org status --format json')}`,
+    );
   clientAction(command, async (client, { format }: { format: string }) => {
     const [cluster, nodes, tasks, capacity] = await Promise.all([
       client.get<ClusterView>('/v1/cluster'),
@@ -240,6 +245,7 @@ export function statusCommand(program: Command): void {
       readCapacity(client),
     ]);
     const status = statusOf(cluster, nodes.items, tasks, capacity);
+    if (status.problems.some(({ isAdvice }) => !isAdvice)) process.exitCode = 1;
     if (format === 'json') return print(JSON.stringify(status));
     printStatus(status, cluster);
     if (status.problems.length >= MAX_PROBLEMS || tasks.items.some(({ name }) => name === ADDRESS_TASK)) return;

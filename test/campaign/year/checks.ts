@@ -29,7 +29,9 @@ export const asFinding =
   };
 
 export async function readStatus(site: Site, host: number): Promise<Status> {
-  return JSON.parse(await site.must(host, ['status', '--format', 'json']));
+  const { code, stdout, stderr } = await site.cli(host, ['status', '--format', 'json']);
+  if (stdout === '') throw new Error(`task-org status exited with ${code}: ${stderr.trim()}`);
+  return JSON.parse(stdout);
 }
 
 export async function listBackups(site: Site): Promise<BackupView[]> {

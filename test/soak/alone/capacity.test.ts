@@ -12,9 +12,7 @@ describe.skipIf(lacks('soak', ...UNEQUAL_NEEDS))('unequal machines', { timeout: 
     expect(await adopt([LARGE, SMALL, LARGE], { peers: 2 })).toMatch(
       /warning: if node1 is lost, no other machine has room for/,
     );
-    expect(await home().taskOrg(1, 'status')).toMatch(
-      /^capacity: if node1 is lost, [\d.]+ GiB of memory would be missing/m,
-    );
+    expect(await home().status(1)).toMatch(/^capacity: if node1 is lost, [\d.]+ GiB of memory would be missing/m);
     await join(3);
     let fewest = 2;
     await eventually(async () => {

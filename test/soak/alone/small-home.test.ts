@@ -60,7 +60,7 @@ describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
       expect(await home.taskOrg(1, 'what-if', 'node1')).toMatch(
         /^The stacks would be back one after another: p3 in \d+ s, p[12] in /m,
       );
-      expect(await home.taskOrg(1, 'status')).toMatch(/^Failover {2}of node1: p3 in \d+ s, /m);
+      expect(await home.status(1)).toMatch(/^Failover {2}of node1: p3 in \d+ s, /m);
 
       const created = await home.followCreations(SURVIVORS);
       const stopWatching = watchOverlaps(lab, PEERS);

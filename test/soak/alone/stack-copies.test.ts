@@ -116,7 +116,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('copies of examples/uploads', { timeout
     await expect.poll(async () => (await checks()).items[0]?.isScheduled, WAIT).toBe(true);
     expect((await checks()).items[0]).toMatchObject({ outcome: 'failed', service: 'db' });
     expect(await taskOrg('try', 'uploads', '--logs')).toContain('no_such_setting');
-    const { problems } = JSON.parse(await taskOrg('status', '--format', 'json'));
+    const { problems } = JSON.parse(await app.status(1, '--format', 'json'));
     expect(problems).toContainEqual(expect.objectContaining({ kind: 'check', name: 'uploads' }));
     await expect.poll(alerts, WAIT).toMatch(/^POST \/alerts .*"type":"check.failed".*"subject":"uploads"/m);
     expect(alerts()).not.toMatch(/"subject":"[^"]*-copy-/);

@@ -48,7 +48,11 @@ async function screen(...args: string[]): Promise<string[]> {
     ...args,
   ];
   const line = `stty cols 80; ${words.map(quoteWord).join(' ')} </dev/null`;
-  return (await promisify(execFile)('script', ['-qec', line, '/dev/null'])).stdout.trimEnd().split('\r\n');
+  // `status` finds the unprotected database.
+  const exitCode = args[0] === 'status' ? 1 : 0;
+  return (await promisify(execFile)('script', ['-qec', `${line}; test $? = ${exitCode}`, '/dev/null'])).stdout
+    .trimEnd()
+    .split('\r\n');
 }
 
 it.skipIf(lacks('program:script'))('listings fit a terminal, and a pipe or --wide gets every column', async () => {
@@ -68,7 +72,10 @@ it.skipIf(lacks('program:script'))('listings fit a terminal, and a pipe or --wid
 });
 
 it('status names the data at risk, and version works without a peer', async () => {
-  expect(await ok('status')).toContain('data of database: no backup of /data\n  next: task-org backup policy database');
+  expect(await cluster.cli(1, ['status'])).toMatchObject({
+    code: 1,
+    stdout: expect.stringContaining('data of database: no backup of /data\n  next: task-org backup policy database'),
+  });
   expect(JSON.parse(await ok('version', '--format', 'json'))).toMatchObject({ peer: { version: VERSION } });
   const alone = await cli(['--data-dir', join(cluster.dir, 'none'), 'version', '--format', 'json']);
   expect([alone.code, JSON.parse(alone.stdout)]).toEqual([0, { client: { version: VERSION }, peer: null }]);

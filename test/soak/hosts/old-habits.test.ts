@@ -31,12 +31,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     const create = (project: string, services: object, more = {}) =>
       sh(project, `cat >compose.yaml <<'END'\n${JSON.stringify({ services, ...more })}\nEND\ndocker compose up -d`);
     const untilStatus = (pattern: RegExp) =>
-      until(
-        `status matches ${pattern}`,
-        WAIT_MS,
-        async () => pattern.exec(await sh('.', 'task-org status')) ?? undefined,
-        1000,
-      );
+      until(`status matches ${pattern}`, WAIT_MS, async () => pattern.exec(await app.status(1)) ?? undefined, 1000);
 
     beforeAll(async () => {
       await lab.up();
@@ -123,7 +118,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(await sh('.', 'task-org compose -p shop checkout shop; cat shop/conf/a shop/docs/b')).toMatch(
         /\ntwo\nlast$/,
       );
-      expect(await sh('.', 'task-org volume unmount shop/docs; task-org status')).not.toContain('live folder');
+      expect(await sh('.', 'task-org volume unmount shop/docs; task-org status || true')).not.toContain('live folder');
     });
 
     describe.skipIf(lacks('soak'))('with more projects', () => {

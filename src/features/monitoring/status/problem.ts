@@ -16,6 +16,8 @@ export interface Problem {
   readonly name: string;
   readonly problem: string;
   readonly next: string;
+  /** Nothing is broken: the cluster does all that its size and settings allow. `status` does not fail for it. */
+  readonly isAdvice?: true;
   readonly failoverWaits?: readonly SlotView['failoverWait'][];
   /** The machine whose problem explains this one, which people are then not shown. */
   readonly causedBy?: string | undefined;

@@ -54,8 +54,11 @@ export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: Ta
   slots.some(({ containerData }) => containerData) ||
   (!noDataYet && (data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication)));
 
-/** The most urgent risk, if there is any. */
-export function dataRiskOf(task: TaskView): DataRisk | undefined {
+/**
+ * The most urgent risk, if there is any. Given the number of `machines` that can hold data, it skips what is no fault:
+ * copies for which the cluster is too small, and a routine backup that takes long.
+ */
+export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY): DataRisk | undefined {
   const { data, unprotected = [] } = task;
   if (task.state === 'copying') return undefined;
   const name = task.group ?? task.name;
@@ -106,7 +109,8 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const hasOtherProblem =
       worst.error || worst.writesWaiting || worst.hasLostData || worst.differingPieces || data?.overdue;
     const isOnlyShort = worst.inSync.length < worst.copies && !hasOtherProblem;
-    if ((problem !== undefined || !isInSync) && !(isOnlyShort && data?.outOfReach))
+    const isOnEveryMachine = worst.inSync.length >= machines;
+    if ((problem !== undefined || !isInSync) && !(isOnlyShort && (data?.outOfReach || isOnEveryMachine)))
       return {
         ...risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`),
         ...(isOnlyShort && {
@@ -160,7 +164,8 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
           isReplicated ? 'its first backup is not complete yet' : 'no other machine has a backup yet',
           `backup ls ${name}`,
         );
-  if (progress && progress.totalBytes - progress.doneBytes >= LONG_BACKUP_BYTES)
+  const skipsRoutine = Number.isFinite(machines) && !data.overdue;
+  if (progress && progress.totalBytes - progress.doneBytes >= LONG_BACKUP_BYTES && !skipsRoutine)
     return ofBackup(`BACKUP ${percent}%`, `a long backup is running: ${done}`, `backup ls ${name}`);
   if (data.overdue) {
     const problem = done ? `its backup is overdue and still running: ${done}` : 'its backup is overdue';
@@ -169,12 +174,12 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   if (data.held?.[0]) return risk('BACKUP HELD', `a backup is held: ${data.held[0].reason}`, `backup ls ${name}`);
   if (data.drilledError)
     return ofBackup('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);
-  if (data.copies < data.copiesWanted)
+  if (data.copies < Math.min(data.copiesWanted, machines - 1))
     return {
       ...ofBackup(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`),
       missingCopies: data.copiesWanted - data.copies,
     };
-  if (task.notReplicated !== undefined) {
+  if (task.notReplicated !== undefined && machines > 1) {
     const { cause, next } = NOT_REPLICATED[task.notReplicated];
     const problem = `it would wait for its machine instead of failing over: ${cause}`;
     const otherwise = `to fail over from backups instead: task-org volume convert ${name} --to none`;

@@ -133,6 +133,24 @@ function stepToMoreMachines(nodes: readonly NodeView[], { data }: TaskView): str
   return `a drained machine takes no copies: task-org node undrain ${usable.name}`;
 }
 
+/** A fault has precedence over advice, which would otherwise hide it for good in a small cluster. */
+function dataProblems(task: TaskView, nodes: readonly NodeView[], causedBy: string | undefined): Problem[] {
+  const machines = nodes.filter(({ role }) => role !== 'witness').length;
+  const fault = dataRiskOf(task, machines);
+  const risk = fault ?? dataRiskOf(task);
+  if (risk === undefined) return [];
+  const next = (risk.missingCopies && stepToMoreMachines(nodes, task)) || risk.next;
+  const problem: Problem = { kind: 'data', name: task.name, problem: risk.problem, next };
+  if (fault === undefined) return [{ ...problem, isAdvice: true }];
+  return [{ ...problem, ...(causedBy && risk.missingCopies && { causedBy }) }];
+}
+
+function tieBreakerProblems(tieBreaker: TaskList['tieBreaker']): Problem[] {
+  if (!tieBreaker?.next) return [];
+  const { message, next, state } = tieBreaker;
+  return [{ kind: 'cluster', name: '', problem: message, next, ...(state === 'none' && { isAdvice: true }) }];
+}
+
 /** Most urgent first. Leave out `capacity` without a quorum, since it is then out of date. */
 export function problemsOf(
   cluster: ConsensusView & Pick<TaskList, 'tieBreaker'>,
@@ -142,19 +160,11 @@ export function problemsOf(
 ): Problem[] {
   const items = realTasks(tasks.items);
   const { offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
-  const { tieBreaker } = cluster;
   const away = nodes.filter((node) => isAway(node) && node.role !== 'witness').map(({ name }) => name);
   const catchingUp = [...new Set(items.flatMap((task) => dataRiskOf(task)?.catchingUp ?? []))];
-  const risks = items.flatMap((task): Problem[] => {
-    const [risk, causedBy] = [dataRiskOf(task), causeOfRisk(task, away, catchingUp)];
-    if (risk === undefined) return [];
-    const next = (risk.missingCopies && stepToMoreMachines(nodes, task)) || risk.next;
-    return [{ kind: 'data', name: task.name, problem: risk.problem, next, ...(causedBy && { causedBy }) }];
-  });
+  const risks = items.flatMap((task) => dataProblems(task, nodes, causeOfRisk(task, away, catchingUp)));
   const all: Problem[] = [
-    ...(tieBreaker?.next
-      ? [{ kind: 'cluster', name: '', problem: tieBreaker.message, next: tieBreaker.next } as const]
-      : []),
+    ...tieBreakerProblems(cluster.tieBreaker),
     ...clusterProblems(cluster),
     ...(rebootProblem
       ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
