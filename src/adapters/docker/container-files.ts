@@ -47,7 +47,7 @@ export interface Inheritance {
 
 interface Taken {
   readonly note?: string;
-  /** The earlier container that stays, because it has data. */
+  /** The earlier container that stays, because it has files. */
   readonly branch?: string;
   /** The directory that was renamed. */
   readonly layer?: { readonly source: string; readonly target: string };
@@ -120,9 +120,10 @@ async function takeFiles(
   if (found === undefined) return withoutFiles('they are gone');
   const { old, source } = found;
   if (old.Image !== next.Image) {
-    const hasData = (await examineOwnFiles(api, old.Id, signal)).dataPaths.length > 0;
-    if (hasData) await stopped.makeBranch(old.Id);
-    return { ...withoutFiles('its image has changed'), ...(hasData && { branch: old.Id }) };
+    // Docker's restart would also keep what does not look like data, such as an edited configuration file.
+    const { hasFiles } = await examineOwnFiles(api, old.Id, signal);
+    if (hasFiles) await stopped.makeBranch(old.Id);
+    return { ...withoutFiles('its image has changed'), ...(hasFiles && { branch: old.Id }) };
   }
   if (source !== undefined && target !== undefined) {
     const { DockerRootDir } = (await docker.info()) as { DockerRootDir: string };

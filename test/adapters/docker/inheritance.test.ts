@@ -14,11 +14,11 @@ import { clusterId, nodeId } from '#model/ids.ts';
 import { BASE_SPEC, replicaFrom } from '#test/contract/runtime-contract.ts';
 
 /** The stopped container `old` has a file, and the container `new` of `image` has taken its place. */
-async function inherited(image: string) {
+async function inherited(image: string, file = 'rows') {
   const root = mkdtempSync(join(tmpdir(), 'inheritance-'));
   onTestFinished(() => rmSync(root, { recursive: true }));
   for (const id of ['old', 'new']) mkdirSync(join(root, id));
-  writeFileSync(join(root, 'old/rows'), 'row');
+  writeFileSync(join(root, 'old', file), 'row');
   const owner = { clusterId: clusterId('c'), nodeId: nodeId('n') };
   const replica = replicaFrom({ ...BASE_SPEC, runtime: 'docker', image: 'i' });
   const { Labels } = containerBody(owner, replica, undefined);
@@ -46,7 +46,7 @@ async function inherited(image: string) {
   const deps = { api, owner, stopped, state, removals: { discard } } as unknown as InheritanceDependencies;
   const inheritance = await findInheritance(deps, replica, new AbortController().signal);
   await inheritance?.moveInto('new');
-  return { inheritance, discard, call, rowsOf: (id: string) => readFileSync(join(root, id, 'rows'), 'utf8') };
+  return { inheritance, discard, call, rowsOf: (id: string) => readFileSync(join(root, id, file), 'utf8') };
 }
 
 it('moves the files to the new container, and removes the old one only after the start', async () => {
@@ -65,12 +65,21 @@ it('returns them if the new container has to be removed', async () => {
   expect(discard).not.toHaveBeenCalled();
 });
 
-it('keeps a container with data as a branch if a restart has found another image', async () => {
-  const { inheritance, discard, call, rowsOf } = await inherited('second');
+it.each(['rows', 'audit.log'])(
+  'keeps a container with the file %s as a branch if a restart has found another image',
+  async (file) => {
+    const { inheritance, discard, call, rowsOf } = await inherited('second', file);
+    inheritance?.finish();
+    expect(rowsOf('old')).toBe('row');
+    expect(discard).not.toHaveBeenCalled();
+    expect(JSON.stringify(call.mock.lastCall)).toContain('taskorg-branch-');
+  },
+);
+
+it('removes a container that has only disposable files', async () => {
+  const { inheritance, discard } = await inherited('second', 'app.pid');
   inheritance?.finish();
-  expect(rowsOf('old')).toBe('row');
-  expect(discard).not.toHaveBeenCalled();
-  expect(JSON.stringify(call.mock.lastCall)).toContain('taskorg-branch-');
+  expect(discard).toHaveBeenCalledExactlyOnceWith('old');
 });
 
 async function exported(): Promise<Buffer> {
