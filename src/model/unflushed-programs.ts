@@ -25,6 +25,14 @@ const PROGRAMS: readonly UnflushedProgram[] = [
       'set persistence true, autosave_on_changes true and autosave_interval 1, which saves just after each message',
     savesOnStop: true,
   },
+  {
+    // A standalone server answers while the write is still in its journal's buffer, which it writes out every 100 ms.
+    names: /^(mongo|mongod|mongodb(-(community|enterprise)-server)?|percona-server-mongodb)$/,
+    setting: "add journal=true to its clients' connection strings",
+    // The default write concern of a replica set is `majority`, which waits for the journal.
+    isSet: /--replSet\b/,
+    savesOnStop: true,
+  },
   { names: /^nats(-server)?$/, setting: 'set sync_interval: always under jetstream' },
   { names: /^(cp-)?kafka$/, setting: 'set log.flush.interval.messages=1' },
   { names: /^clickhouse(-server)?$/, setting: 'set fsync_after_insert and fsync_part_directory to 1 under merge_tree' },

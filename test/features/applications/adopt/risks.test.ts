@@ -44,6 +44,10 @@ it.each([
   [{ Image: 'eclipse-mosquitto' }, 'autosave_on_changes'],
   [{ Image: 'redis', Cmd: ['sh', '-c', 'redis-server --appendfsync always --appendonly yes'] }, undefined],
   [{ Image: 'oliver/redis_exporter' }, undefined],
+  [{ Image: 'mongo:8' }, 'journal=true'],
+  [{ Image: 'mongodb/mongodb-community-server' }, 'journal=true'],
+  [{ Image: 'mongo', Cmd: ['--replSet', 'rs0'] }, undefined],
+  [{ Image: 'mongo-express' }, undefined],
   [{ Image: 'postgres' }, undefined],
 ])('names the setting that makes %j flush', (Config, setting) => {
   expect(flushSetting({ Config } as never)).toEqual(setting && expect.stringContaining(setting));
