@@ -36,6 +36,7 @@ import {
   removeLeftovers,
 } from '#adapters/docker/images/lowest-layer.ts';
 import { type BlockSink, readSavedImage } from '#adapters/docker/images/saved-image.ts';
+import { withoutZstdLayers } from '#adapters/docker/images/zstd-layers.ts';
 
 /** An engine writes a whole image to disk before it sends the first byte, and reads a whole upload before it answers. */
 const TRANSFER_MS = 3_600_000;
@@ -114,7 +115,7 @@ export class ImageWorkerMethods {
     image: InspectedImage,
     signal: AbortSignal,
   ): AsyncGenerator<ImageOutline | readonly ChunkId[], void, undefined> {
-    const stored = await this.#stored(image, signal, this.#images(signal));
+    const stored = await withoutZstdLayers(await this.#stored(image, signal, this.#images(signal)), signal);
     yield stored.outline;
     const blocks = new GrowingList<ChunkId>();
     let some: ChunkId[] = [];

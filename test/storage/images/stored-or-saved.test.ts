@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { gzipSync } from 'node:zlib';
+import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { openImageStore } from '#storage/images/image-store.ts';
 import type { ImageStore } from '#ports/images.ts';
@@ -70,7 +70,10 @@ describe('an image is taken out of its engine', () => {
       writeFileSync(join(blobs, hex), bytes);
       return { digest: `sha256:${hex}`, size: bytes.length };
     };
-    const layer = kind === 'tar' ? LAYER : gzipSync(LAYER);
+    // Two frames, as zstd:chunked writes many.
+    const frames = () =>
+      Buffer.concat([LAYER.subarray(0, 600), LAYER.subarray(600)].map((part) => zstdCompressSync(part)));
+    const layer = kind === 'tar' ? LAYER : kind === 'tar.zstd' ? frames() : gzipSync(LAYER);
     const mediaType = `application/vnd.docker.image.rootfs.diff.${kind}`;
     const blob = put(layer);
     const manifest = put({ config: put(Buffer.from(CONFIG)), layers: [{ mediaType, ...blob }] });
@@ -130,10 +133,19 @@ describe('an image is taken out of its engine', () => {
     expect(saved).toBe(0);
   });
 
-  it('by the engine where containerd has a layer that not every engine takes', async () => {
+  it('with a plain tar where containerd has a zstd layer, which not every engine takes', async () => {
     keepInContainerd('tar.zstd');
+    const { manifest, layers } = await pack();
+    expect(JSON.parse(Buffer.from(manifest ?? []).toString()).layers).toEqual([
+      { mediaType: 'application/vnd.oci.image.layer.v1.tar', digest: DIFF_ID, size: LAYER.length },
+    ]);
+    expect([layers, saved, logged]).toMatchObject([[{ diffId: DIFF_ID, sizeBytes: LAYER.length }], 0, []]);
+  });
+
+  it('by the engine where containerd has a layer of an unknown kind', async () => {
+    keepInContainerd('tar.other');
     expect(await pack()).toMatchObject({ layers: [{ diffId: DIFF_ID, sizeBytes: LAYER.length }] });
-    expect([saved, logged]).toEqual([1, [{ image: 'app:1', error: expect.stringContaining('tar.zstd') }]]);
+    expect([saved, logged]).toEqual([1, [{ image: 'app:1', error: expect.stringContaining('tar.other') }]]);
   });
 
   it('by the engine where that fails, and the log says why', async () => {

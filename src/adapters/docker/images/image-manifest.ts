@@ -7,9 +7,15 @@ import type { ImageOutline } from '#ports/images.ts';
 
 const OCI = 'application/vnd.oci.image';
 const DOCKER = 'application/vnd.docker';
-/** The layer media types that every engine accepts. */
+export const PLAIN_LAYER = `${OCI}.layer.v1.tar`;
+/** Engines before 23 reject these, so they are never sent (zstd-layers.ts). */
+export const ZSTD_LAYERS: ReadonlySet<unknown> = new Set([
+  `${PLAIN_LAYER}+zstd`,
+  `${DOCKER}.image.rootfs.diff.tar.zstd`,
+]);
 const LAYERS: ReadonlySet<unknown> = new Set([
-  `${OCI}.layer.v1.tar`,
+  ...ZSTD_LAYERS,
+  PLAIN_LAYER,
   `${OCI}.layer.v1.tar+gzip`,
   `${DOCKER}.image.rootfs.diff.tar`,
   `${DOCKER}.image.rootfs.diff.tar.gzip`,
@@ -19,6 +25,7 @@ const DIGEST = /^sha256:[0-9a-f]{64}$/;
 export interface Blob {
   readonly digest: string;
   readonly size: number;
+  readonly mediaType?: unknown;
 }
 
 export interface ImageManifest {
@@ -29,7 +36,7 @@ export interface ImageManifest {
   readonly layers: readonly Blob[];
 }
 
-/** Throws if the bytes are not an image manifest, or a layer has a media type that some engines reject. */
+/** Throws if the bytes are not an image manifest, or a layer has an unknown media type. */
 export function readManifest(bytes: Uint8Array): ImageManifest {
   const content: unknown = JSON.parse(Buffer.from(bytes).toString('utf8'));
   const { mediaType = `${OCI}.manifest.v1+json`, config, layers } = (content ?? {}) as Record<string, unknown>;
@@ -46,7 +53,7 @@ export function manifestOf({ config, layers, manifest }: ImageOutline): ImageMan
   if (manifest === undefined) {
     const mediaType = `${OCI}.manifest.v1+json`;
     const tars = layers.map(({ diffId, sizeBytes }) => ({
-      mediaType: `${OCI}.layer.v1.tar`,
+      mediaType: PLAIN_LAYER,
       digest: diffId,
       size: sizeBytes,
     }));
@@ -81,7 +88,7 @@ export const damaged = (what: string): TaskOrgError =>
 export const digestOf = (bytes: Uint8Array): string => `sha256:${hash('sha256', bytes, 'hex')}`;
 export const jsonBytes = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value));
 
-function isBlob(value: unknown): value is Blob & { readonly mediaType?: unknown } {
+function isBlob(value: unknown): value is Blob {
   const { digest, size } = (value ?? {}) as Partial<Blob>;
   return typeof digest === 'string' && DIGEST.test(digest) && Number.isSafeInteger(size) && (size as number) >= 0;
 }

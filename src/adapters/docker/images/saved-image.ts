@@ -115,7 +115,7 @@ export async function takeFile(
 }
 
 /** Decompresses gzip or zstd, because a layer is identified by the digest of its plain tar. */
-async function* plainOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+export async function* plainOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const pieces = source[Symbol.asyncIterator]();
   const first = await pieces.next();
   if (first.done) return;
