@@ -93,6 +93,18 @@ describe('a pull', () => {
     });
   });
 
+  it.each([
+    [200, '{"errorDetail":{"message":"toomanyrequests: You have reached your unauthenticated pull rate limit"}}\n'],
+    [429, '{"message":"slow down"}'],
+  ])('that is rate-limited says so, in an answer with the status %i', async (status, body) => {
+    configure({});
+    const pull = pullFrom((_, response) => response.writeHead(status, { connection: 'close' }).end(body));
+    await expect(pull).rejects.toMatchObject({
+      message: expect.stringContaining('the rate limit of r.test:5000 is reached'),
+      hint: expect.stringMatching(/docker login r.test:5000.* or wait/),
+    });
+  });
+
   it('fails when the engine dies midway', async () => {
     const pull = pullFrom((_, response) => response.write('{}\n', () => response.destroy()));
     await expect(pull).rejects.toThrow('cannot pull');

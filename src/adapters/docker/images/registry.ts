@@ -4,13 +4,14 @@ import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage, registryOf } from '#model/image-reference.ts';
 import { platformOf } from '#model/platform.ts';
 import { dockerClient } from '../docker-client.ts';
-import type { EngineApi } from '../engine-api.ts';
+import { type EngineApi, EngineError } from '../engine-api.ts';
 import { escapedReference } from './engine-images.ts';
 import { type ClusterLogin, credentialsFor, type RegistryAuth } from './registry-credentials.ts';
 
 /** A pull that reports nothing for this long is given up. */
 const STALL_MS = 300_000;
 const DENIED = /unauthorized|denied|auth(entication|orization| credentials)|forbidden/i;
+const RATE_LIMITED = /too ?many ?requests/i;
 
 interface PullMessage {
   readonly id?: string;
@@ -67,6 +68,19 @@ export async function pullImage(
       const hint = "free some space on the engine's disk; docker image prune removes unused images";
       const full = new TaskOrgError('disk_full', reason, { cause });
       throw new TaskOrgError('image_missing', `cannot pull ${reference}: ${reason}`, { cause: full, hint });
+    }
+    if ((cause instanceof EngineError && cause.status === 429) || RATE_LIMITED.test(reason)) {
+      const registry = registryOf(reference);
+      const remedy =
+        auth === undefined ? `run docker login ${registry} on this machine as the peer's user, or wait` : 'wait';
+      throw new TaskOrgError(
+        'image_missing',
+        `cannot pull ${reference}: the rate limit of ${registry} is reached: ${reason}`,
+        {
+          cause,
+          hint: `${remedy} until the limit is reset${problem === undefined ? '' : `; no credentials were sent: ${problem}`}`,
+        },
+      );
     }
     const advice = DENIED.test(reason)
       ? `check the name, or run docker login ${registryOf(reference)} on this machine as the peer's user`

@@ -38,6 +38,7 @@ import { dockerClient } from '#adapters/docker/docker-client.ts';
 import { imageChecks, isChecked, scheduleProblem, viewUpdate } from './core/updates.ts';
 import { updateRoutes } from './routes-updates.ts';
 import { createUpdateChecks } from './service/update-checks.ts';
+import { addMissingDigests } from './service/missing-digests.ts';
 import { createImageSpace } from './service/image-space.ts';
 import { registryDigest } from '#adapters/docker/images/registry.ts';
 
@@ -78,6 +79,7 @@ function startCleanup(
   return { stop, withRoom: space.withRoom };
 }
 
+const DIGEST_ROUND = { pauseMs: 60_000 };
 const SCHEDULE_ROUND = { pauseMs: 10_000, retryMs: 300_000 };
 
 /** Exchanges Docker images with other machines. The worker thread starts when the first image is needed. */
@@ -156,6 +158,11 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     (): Promise<void> => updates.checkIfDue(scheduled.signal),
     (error) => log.warn({ error: String(error) }, 'the scheduled check for newer images failed'),
   );
+  const digestRounds = startRounds(
+    { clock, ...DIGEST_ROUND },
+    (): Promise<void> => addMissingDigests({ driver, digests, clock }, digestRounds.signal),
+    (error) => log.debug({ error: String(error) }, 'looking for the registry digests of pins failed'),
+  );
   const operations: ImageApiContext['images'] = {
     ...remote,
     push: tags.push,
@@ -215,7 +222,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
         : remote.onStream(method, payload, stream, signal)),
     stop: async () => {
       unsubscribe();
-      await Promise.all([maintenance.stop(), cleanup.stop(), scheduled.stop()]);
+      await Promise.all([maintenance.stop(), cleanup.stop(), scheduled.stop(), digestRounds.stop()]);
       await fetcher.stop();
     },
   };
