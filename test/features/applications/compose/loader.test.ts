@@ -75,3 +75,52 @@ it('bounds includes and variables that multiply', () => {
   const doubling = Array.from({ length: 40 }, (_, i) => `V${i + 1}=$V${i}$V${i}`).join('\n');
   expect(errorsOf(() => load({ 'compose.yaml': web(), '.env': `V0=x\n${doubling}` }))).toContain('longer than 1 MiB');
 });
+
+// Each outcome is that of `docker compose config`, version 5.
+describe('values are checked after merging', () => {
+  const extending = (...lines: string[]): string => web('extends: {file: base.yml, service: plain}', ...lines);
+  const webOf = (files: Record<string, string>) => load(files).services.get('web');
+
+  it.each([
+    'services: {plain: {user: u}, board: {volumes: }}',
+    'services: {plain: {user: u}, board: {unknown: 1}}',
+    'services: {plain: {extends: other}, other: {user: u}, board: {volumes: }}',
+    'unknown: 1\nvolumes: {data: {unknown: 1}}\nservices: {plain: {user: u}}',
+  ])('reads only the extended services of %j', (base) => {
+    expect(webOf({ 'compose.yaml': extending(), 'base.yml': base })?.user).toBe('u');
+  });
+
+  it.each([
+    ['volumes: ', 'volumes: [/data]', { volumes: [{ target: '/data' }] }],
+    ['volumes: [/data]', 'volumes: ', { volumes: [{ target: '/data' }] }],
+    ['mem_limit: "${UNSET}"', 'mem_limit: 1k', { mem_limit: '1024' }],
+    ['unknown: 1', 'unknown: !reset null', { image: 'a' }],
+  ])('extends %j with %j', (base, own, expected) => {
+    const files = { 'compose.yaml': extending(own), 'base.yml': `services: {plain: {${base}}}` };
+    expect(webOf(files)).toMatchObject(expected);
+  });
+
+  it.each([
+    ['environment: {A: b}', 'environment: ', { environment: { A: 'b' } }],
+    ['ports: ["80"]', 'ports: ', { ports: [{ target: 80 }] }],
+    ['mem_limit: much', 'mem_limit: 1k', { mem_limit: '1024' }],
+  ])('overrides %j with %j', (base, own, expected) => {
+    expect(webOf({ 'compose.yaml': web(base), 'compose.override.yaml': web(own) })).toMatchObject(expected);
+  });
+
+  it.each([
+    [{ 'compose.yaml': extending(), 'base.yml': 'services: {plain: {volumes: }}' }, 'base.yml:1'],
+    [{ 'compose.yaml': web(), 'compose.override.yaml': web('volumes:') }, 'compose.override.yaml:4'],
+    [{ 'compose.yaml': web('mem_limit: 1k'), 'compose.override.yaml': web('mem_limit: much') }, 'override.yaml:4'],
+    [{ 'compose.yaml': `${web('mem_limit: much')}\n  other: {extends: web, mem_limit: 1k}` }, 'compose.yaml:4'],
+    [{ 'compose.yaml': web('profiles: [off]', 'volumes:') }, 'compose.yaml:5'],
+  ])('refuses what remains invalid in %j', (files, place) => {
+    expect(errorsOf(() => load(files))).toContain(place);
+  });
+});
+
+it('reads a mount with an unknown option, and warns', () => {
+  const { services, diagnostics } = load(web('volumes: ["/a:/b:ro,U"]'));
+  expect(services.get('web')?.volumes).toMatchObject([{ source: '/a', read_only: true }]);
+  expect([...diagnostics.warnings]).toEqual([expect.stringContaining("'U' is not a mount option")]);
+});

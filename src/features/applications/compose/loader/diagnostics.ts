@@ -3,6 +3,7 @@ import { type FieldIssue, TaskOrgError } from '#model/errors.ts';
 import { MAX_ISSUES } from '#model/schema-check.ts';
 import { shortList } from '#model/short-list.ts';
 import { ValueError, type Variables } from './interpolate.ts';
+import { InvalidKeys } from './invalid-keys.ts';
 
 /** `FILE:LINE: KEY`, computed only when a message needs it. */
 export type Location = (() => string) & {
@@ -30,7 +31,8 @@ export class Diagnostics {
   readonly unsetVariables = new Map<string, string>();
   /** The names that were looked up, whether or not they are set. */
   readonly usedVariables = new Set<string>();
-  readonly #errors: FieldIssue[] = [];
+  readonly invalidKeys = new InvalidKeys();
+  #errors: FieldIssue[] = [];
   readonly #unsetUses: { readonly key: string; readonly name: string }[] = [];
   readonly #keys = new WeakMap<object, Map<string, Location>>();
   readonly #directory: string;
@@ -103,6 +105,19 @@ export class Diagnostics {
       this.error(where, error.message);
       return undefined;
     }
+  }
+
+  /** Returns the result of `work`, and the errors that it recorded. */
+  withErrors<T>(work: () => T): { result: T; issues: FieldIssue[] } {
+    const before = this.#errors.length;
+    const result = work();
+    return { result, issues: this.#errors.slice(before) };
+  }
+
+  /** Forgets the errors of values that merging has replaced. */
+  dropResolvedErrors(model: object): void {
+    const resolved = this.invalidKeys.resolvedIn(model);
+    this.#errors = this.#errors.filter((issue) => !resolved.has(issue));
   }
 
   spend(size: number): void {

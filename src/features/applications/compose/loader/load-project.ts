@@ -92,6 +92,7 @@ export function loadProject(options: LoadOptions): Project {
   const { files, directory, variables, name } = located;
   const { diagnostics, relativePaths, sources } = reader;
   const model = reader.read(files, { directory, variables, trail: [] }, () => '--file');
+  diagnostics.dropResolvedErrors(model);
   diagnostics.throwErrors();
   if (Object.keys(model).length === 0) throw new TaskOrgError('invalid_input', `${files[0]} is empty`);
   const allServices = new Map(Object.entries(model.services ?? {}));

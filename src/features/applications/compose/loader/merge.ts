@@ -39,6 +39,7 @@ export function merge<T extends object>(base: T, override: T, resets: readonly K
     const first = isRecord(old) && !isOtherDriver ? old : {};
     const merged: Record<string, unknown> = Object.create(null);
     diagnostics.inherit(merged, first, second);
+    diagnostics.invalidKeys.merge(merged, first, second, (name) => dropped.has([...path, name].join('\0')));
     for (const name of Object.keys({ ...first, ...second })) {
       const [a, b] = [first, second].map((side) => (Object.hasOwn(side, name) ? side[name] : undefined));
       const child = mergeValue(a, b, [...path, name]);

@@ -100,7 +100,8 @@ export class ProjectReader {
     return project;
   }
 
-  #layers(file: string, origin: Origin, requiredBy: Location): Layer[] {
+  /** With `base`, only that service and those that it extends are read, so that the rest of the file may be invalid. */
+  #layers(file: string, origin: Origin, requiredBy: Location, base?: string): Layer[] {
     const { diagnostics, relativePaths } = this;
     return this.documents(file, requiredBy).map(({ value, lineOf }) => {
       const locate = (key: string) => diagnostics.at(file, () => lineOf(key), { key });
@@ -109,7 +110,8 @@ export class ProjectReader {
       const model = diagnostics.attempt(locate(''), () => {
         const foreign = foreignIssues(value);
         if (foreign) throw new ValueError(foreign[0].message);
-        return composeFile(substitute(value, [], at, resets), at);
+        const filled = substitute(value, [], at, resets);
+        return composeFile(base === undefined ? filled : onlyExtended(filled, base), at);
       });
       return { file, model: model ?? {}, resets };
     });
@@ -138,7 +140,7 @@ export class ProjectReader {
     const step = `${layer.file}#${name}`;
     if (this.#isCycle(origin, step, where)) return service;
     const next = { ...origin, trail: [...origin.trail, step], ...(file && { directory: dirname(file) }) };
-    const source = (file ? this.#layers(file, next, where) : [layer]).findLast(
+    const source = (file ? this.#layers(file, next, where, baseName) : [layer]).findLast(
       ({ model }) => model.services?.[baseName],
     );
     if (source === undefined) {
@@ -175,6 +177,20 @@ export class ProjectReader {
     }
     return all;
   }
+}
+
+/** Reduces a document to the service `name`, and the services of the same document that it extends. */
+function onlyExtended(document: unknown, name: string): unknown {
+  const services = isMap(document) && isMap(document.services) ? document.services : {};
+  const kept = new Map<string, unknown>();
+  let next: unknown = name;
+  while (typeof next === 'string' && Object.hasOwn(services, next) && !kept.has(next)) {
+    const service: unknown = services[next];
+    kept.set(next, service);
+    const base = isMap(service) ? service.extends : undefined;
+    next = isMap(base) && base.file === undefined ? base.service : base;
+  }
+  return { services: Object.fromEntries(kept) };
 }
 
 /** Fills in variables, and moves the merge tags to `resets`. */

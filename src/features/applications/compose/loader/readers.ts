@@ -130,8 +130,12 @@ function readMap<T>(value: unknown, at: Cursor, readerOf: (key: string) => Reade
   const result: Record<string, T> = Object.create(null);
   at.diagnostics.remember(result, '', at.locate(at.path));
   for (const [key, item] of Object.entries(value)) {
-    const read = item === undefined ? undefined : readChild(readerOf(key), item, at, key);
-    if (read === undefined) continue;
+    if (item === undefined) continue;
+    const { result: read, issues } = at.diagnostics.withErrors(() => readChild(readerOf(key), item, at, key));
+    if (read === undefined) {
+      at.diagnostics.invalidKeys.add(result, key, { issues, isEmpty: item === null });
+      continue;
+    }
     result[key] = read;
     at.diagnostics.remember(result, key, at.locate(joinPath(at.path, key)));
   }
@@ -175,9 +179,9 @@ export const struct =
 
 /** `expand` turns the short form, a scalar, into the long one. */
 export const withShortForm =
-  <T>(read: Reader<T>, expand: (short: string) => unknown): Reader<T> =>
+  <T>(read: Reader<T>, expand: (short: string, at: Cursor) => unknown): Reader<T> =>
   (value, at) =>
-    read(isMap(value) ? value : expand(text(value, at)), at);
+    read(isMap(value) ? value : expand(text(value, at), at), at);
 
 /** A map, or a list whose items `toEntry` turns into its entries. */
 export const mapOrList =

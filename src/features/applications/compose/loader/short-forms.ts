@@ -1,6 +1,6 @@
 import { shellWords } from '#model/shell-words.ts';
 import { ValueError } from './interpolate.ts';
-import { expected, isMap, list, mapOf, oneOrList, type Reader, text } from './readers.ts';
+import { type Cursor, expected, isMap, list, mapOf, oneOrList, type Reader, text } from './readers.ts';
 
 const MAX_RANGE = 20_000;
 
@@ -27,14 +27,18 @@ const PROPAGATION = /^r?(private|shared|slave)$/;
 const MOUNT_OPTION = /^(ro|rw|z|Z|nocopy|cached|delegated|consistent)$/;
 
 /** `[SOURCE:]TARGET[:OPTIONS]`. */
-export function expandMount(short: string): Record<string, unknown> {
+export function expandMount(short: string, at: Cursor): Record<string, unknown> {
   const parts = short.split(':');
   if (parts.length > 3 || parts.includes('')) expected('[SOURCE:]TARGET[:OPTIONS]', short);
   const [source = '', target, mode = 'rw'] = parts;
   if (target === undefined) return { type: 'volume', target: source, volume: {} };
   const options = mode.split(',');
   const unknown = options.find((option) => !MOUNT_OPTION.test(option) && !PROPAGATION.test(option));
-  if (unknown !== undefined) expected('a mount option such as ro', unknown);
+  if (unknown !== undefined)
+    at.diagnostics.warn(
+      at.locate(at.path),
+      `'${unknown}' is not a mount option, and has no effect under Docker either`,
+    );
   const mount = { source, target, read_only: options.includes('ro') || undefined };
   if (!/^[./~]/.test(source))
     return { type: 'volume', ...mount, volume: { nocopy: options.includes('nocopy') || undefined } };
