@@ -195,7 +195,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
 
     it('does not try the failed version again, nor does up', async () => {
       expect(await update()).toMatchObject({
-        code: 0,
+        code: 1,
         stdout: expect.stringContaining('has failed or was undone before'),
       });
       expect(await up()).toContain('shop-app unchanged');

@@ -21,6 +21,8 @@ export const EDITS_VERSION = 13;
 export const RETRIES_VERSION = 14;
 /** First records version with trials, and with a minimum age. */
 export const TRIALS_VERSION = 14;
+/** First records version in which stopped services get new images too. */
+export const STOPPED_SERVICES_VERSION = 15;
 export const MAX_MIN_AGE_MS = 365 * 86_400_000;
 export const UPDATE_LIMITS = { history: 10, failedVersions: 100, attempts: 3, reasonLength: 1024 } as const;
 export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, windowMs: 3_600_000 } as const;

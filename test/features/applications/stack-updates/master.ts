@@ -24,6 +24,8 @@ export function master(services?: Services, version = 14) {
     /** The version that the registry has for each tag, if it is not the tag's number. */
     registry: new Map<string, number>(),
     onPull: () => {},
+    /** What the comparison of the volumes finds, by task. */
+    volumeProblems: new Map<string, string>(),
     onReport: (_reason: string) => {},
   };
   const answer = (result: object) => ({ ok: true, index: s.state.applied, copies: 1, result });
@@ -61,7 +63,7 @@ export function master(services?: Services, version = 14) {
     carryOut({
       ...{ api, stack, tryUpdate, update: some(activeUpdates.get(s.state, stack)) },
       images: { pull, bring: async () => {} } as never,
-      checkVolumes: async () => undefined,
+      checkVolumes: async (_node, { name }) => world.volumeProblems.get(name),
       now: () => ({ wall: s.now(), credibleAgeMs: world.credibleAgeMs }),
       signal: new AbortController().signal,
     });

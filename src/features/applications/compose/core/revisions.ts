@@ -3,6 +3,7 @@ import { definitionVersion } from '#core/state/definition-version.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { ImagePins } from '#model/image-pin.ts';
 import { Bytes, Closed, Str, Whole } from '#model/record-schemas.ts';
 import {
@@ -19,6 +20,7 @@ import {
 // Stores a stack's last revisions with their encrypted files. Staged parts take effect once a revision names them.
 
 export const REVISIONS_VERSION = 11;
+const RENEWED_PINS_VERSION = 15;
 /** The cluster keeps the files of this many stacks that are down and have no data. */
 const REMOVED_STACKS_KEPT = 50;
 /** A revision keeps at most this many image pins, so that its record fits in a command. */
@@ -102,11 +104,15 @@ export const stageFiles = defineCommand({
 /** Records the running images in the last revision. Call this before a deployment or removal changes the tasks. */
 export function closeRevision(change: Change, name: string): void {
   const [last] = revisionsOf(change.state, name);
-  if (last?.files === undefined || last.pins !== undefined) return;
-  let count = 0;
-  const pins = stackTasks(change.state, name).flatMap(({ spec: { name: task, image: tag, imagePins, oneOff } }) =>
-    imagePins && !oneOff && (count += imagePins.length) <= MAX_PINS ? { task, tag, pins: imagePins } : [],
+  if (last?.files === undefined) return;
+  // Removing some services closes the revision too, and an update may have changed the others since.
+  if (last.pins !== undefined && !clusterSupports(change.state, RENEWED_PINS_VERSION)) return;
+  const present = stackTasks(change.state, name).flatMap(({ spec: { name: task, image: tag, imagePins, oneOff } }) =>
+    imagePins && !oneOff ? { task, tag, pins: imagePins } : [],
   );
+  const removed = last.pins?.filter(({ task }) => !present.some((one) => one.task === task)) ?? [];
+  let count = 0;
+  const pins = [...present, ...removed].filter((one) => (count += one.pins.length) <= MAX_PINS);
   revisions.put(change, keyOf(last), { ...last, pins });
 }
 

@@ -1,6 +1,7 @@
 import { documentWorker } from '#adapters/worker/documents.ts';
 import { inheritPins } from '#core/state/apply-image-pins.ts';
 import { adoptions } from '#core/state/adoptions.ts';
+import { taskNamed } from '#core/state/task-named.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, expectOk } from '#services/api/context.ts';
@@ -109,10 +110,10 @@ function mainFiles(before: string[], files: StoredProject['files']): string[] {
   return paths.some((path) => /^(docker-)?compose\.ya?ml$/.test(path)) ? [] : paths.slice(0, 1);
 }
 
-const keepingImages = ({ images }: ApiContext, earlier: RevisionRecord['pins']): ApiContext['images'] => ({
+const keepingImages = ({ images, driver }: ApiContext, earlier: RevisionRecord['pins']): ApiContext['images'] => ({
   resolve: async (spec, before) => {
     // Even a rollback keeps the present image of an unchanged tag, because that image may have migrated the data.
-    if (before?.image === spec.image) return spec;
+    if (taskNamed(driver.peer.state(), spec.name)?.spec.image === spec.image) return spec;
     const pins = earlier?.find(({ task, tag }) => task === spec.name && tag === spec.image)?.pins;
     return pins === undefined ? await images.resolve(spec, before) : { ...spec, imagePins: pins };
   },

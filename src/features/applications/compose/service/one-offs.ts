@@ -18,6 +18,7 @@ import { createOneOff, oneOffRefusal } from '../core/one-offs.ts';
 import { usersOf } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
 import type { RunRequest, RunStatus, RunView } from '../run-schemas.ts';
+import { withServiceImage } from './service-images.ts';
 import { planRegrouping } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 import { endCauseOf } from '#model/released/causes.ts';
@@ -126,7 +127,7 @@ async function oneOffSpec(
     onNodeLoss: writtenHostPaths(given).length > 0 ? given.onNodeLoss : 'reschedule',
   };
   // The version that `up` would give the service.
-  return await api.images.resolve(spec, deployed?.imagePins && deployed);
+  return await withServiceImage(api, spec, deployed?.imagePins && deployed);
 }
 
 /** Also knows how a task with `autoRemove` ended. */

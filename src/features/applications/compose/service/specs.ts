@@ -1,15 +1,13 @@
 import { pacer } from '#driver/pacer.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { releasePins } from '#model/image-pin.ts';
 import { referencesOf, SECRET_KINDS } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ApiContext } from '#services/api/context.ts';
-import { presentPins } from '#services/api/present-pins.ts';
 import { parseTask } from '#services/api/routes-tasks.ts';
 import { sealSpec, secretValue, storeSecret } from '#features/applications/secrets/service.ts';
-import { revisionsOf } from '../core/revisions.ts';
 import type { DeployRequest } from '../schemas.ts';
 import { withJoinedTask } from './joined-container.ts';
+import { withServiceImage } from './service-images.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 
 /**
@@ -26,18 +24,6 @@ export async function storeValues(
   for (const { kind, name, data } of values)
     names.set(`${kind}/${name}`, (await storeSecret(api, kind, { name, data, stack, versioned: true, dryRun })).name);
   return names;
-}
-
-/**
- * After `down`, the images that ran count where the tag is no guide: it names a version that was rolled back, or a build that
- * cannot be repeated and may have lost its tag with its machine.
- */
-async function beforeRemoval(api: ApiContext, spec: TaskSpec, request: DeployRequest): Promise<TaskSpec | undefined> {
-  const [last] = revisionsOf(api.driver.peer.state(), spec.stack ?? '');
-  const { pins = [] } = last?.pins?.find(({ task, tag }) => task === spec.name && tag === spec.image) ?? {};
-  const counts = pins.some(({ held, repoDigest }) => held || (request.reuseBuilds && !repoDigest));
-  const imagePins = counts ? await presentPins(api, spec, pins) : [];
-  return imagePins.length > 0 ? { ...spec, imagePins } : undefined;
 }
 
 /** `names` maps `KIND/NAME` to the name under which a value is stored. The paths in the container stay the same. */
@@ -79,12 +65,13 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
     if (!specs.some(({ service, runtime }) => service === name && runtime === 'docker'))
       throw new TaskOrgError('invalid_input', `imageIds: ${name} is not a container among the services to deploy`);
   return Promise.all(
-    specs.map(async (spec) => {
+    specs.map((spec) => {
       const { service = '' } = spec;
-      const before = taskNamed(state, spec.name)?.spec ?? (await beforeRemoval(api, spec, request));
-      const pins = request.followTags?.includes(service) ? before?.imagePins : undefined;
-      const released = before && pins && { ...before, imagePins: releasePins(pins) };
-      return api.images.resolve(spec, released ?? before, imageIds.get(service));
+      const deployed = taskNamed(state, spec.name)?.spec;
+      const id = imageIds.get(service);
+      if (id !== undefined) return api.images.resolve(spec, deployed, id);
+      const followsTag = request.followTags?.includes(service);
+      return withServiceImage(api, spec, deployed, { followsTag, reusesBuild: request.reuseBuilds });
     }),
   );
 }

@@ -98,9 +98,9 @@ function pinImages(change: Change, tasks: readonly TaskRecord[], { images }: App
   });
 }
 
-/** An added service may start on the data that it had before an earlier removal. A rollback returns to that too. */
-const backupsOfAdded = (change: Change, added: readonly TaskRecord[]): Applied['backups'] =>
-  added.flatMap((task) => {
+/** A stopped service may be started later, and an added one may have data from before a removal. A rollback returns to that too. */
+const backupsOfIdle = (change: Change, tasks: readonly TaskRecord[]): Applied['backups'] =>
+  tasks.flatMap((task) => {
     const sets = dataSetsIn([task]).filter((set) => !hasUnsavedWrites(change.state, set));
     const backups = newestBackups(change.state, sets);
     if (!Array.isArray(backups)) return [];
@@ -125,12 +125,16 @@ export function applyVersions(change: Change, stack: string, update: Update, ste
   const plan = deployment && checkDeployment(state, deployment);
   if (plan?.ok === false) return plan;
   for (const task of saved) keepOwnBackups(change, task);
+  const stopped = servicesOf(state, stack).filter(
+    (task) => !edit && !tasks.includes(task) && step.images.some((one) => one.task === task.spec.name),
+  );
+  if (!isRolling) backups.push(...backupsOfIdle(change, stopped));
   replaceSpecs(earlierSpecs, change, stack, []);
   const next: Update =
     edit && deployment
       ? { ...update, edit: applyEdit(change, { ...update, edit }, deployment) }
-      : { ...update, changes: pinImages(change, tasks, step) };
-  if (!isRolling) backups.push(...backupsOfAdded(change, tasksNamed(state, added)));
+      : { ...update, changes: pinImages(change, [...tasks, ...stopped], step) };
+  if (!isRolling) backups.push(...backupsOfIdle(change, tasksNamed(state, added)));
   const names = [...step.tasks, ...added];
   const running = servicesOf(state, stack).filter(({ spec }) => names.includes(spec.name));
   // Any service may have needed a removed one, so all of them have to prove that they still work.

@@ -56,13 +56,17 @@ export function stackVersion(state: ClusterState, stack: string): string {
   return hash.digest();
 }
 
-/** Why an update leaves this service's image as it is. */
-export function whyExcluded({ spec, desired }: TaskRecord): string | undefined {
+/** Why an update does not try a new image for this service. */
+export const whyExcluded = ({ spec, desired }: TaskRecord): string | undefined =>
+  whyImageStays(spec) ??
+  (desired === 'stopped' ? 'it is stopped, so it gets a new image only along with a running service' : undefined);
+
+/** Why no update changes this service's image. */
+export function whyImageStays(spec: TaskSpec): string | undefined {
   const [label, value] = OPT_OUT_LABELS.find(([name, value]) => value.test(spec.labels?.[name] ?? '')) ?? [];
   if (label !== undefined) return `it has the label ${label}=${value === TRUE}`;
   if (spec.runtime !== 'docker') return 'it is no container';
   if (!isTag(spec.image)) return 'its image is given by digest';
-  if (desired === 'stopped') return 'it is stopped';
   if (keepsLayer(spec)) return "its backup includes the container's own files, which fit only this image";
   if (spec.imagePins === undefined) return 'it has not run yet';
   // The registry may have another program under the name of a local build.

@@ -31,18 +31,28 @@ import {
   failedAmong,
   fingerprintsOf,
   isStopped,
+  pausedUpdate,
   serviceName,
   servicesOf,
   stackVersion,
   tasksNamed,
   withOwners,
-  whyExcluded,
+  whyImageStays,
   whyNoRoom,
 } from '../core/plan.ts';
 import { dataElsewhere } from '../core/reach.ts';
 import { describeExpectation } from '../core/text.ts';
 import { isTrialDue, type Versions } from '../core/trials.ts';
-import { activeUpdates, type Edit, endedUpdates, fitted, isAt, RETRIES_VERSION, type Update } from '../model.ts';
+import {
+  activeUpdates,
+  type Edit,
+  endedUpdates,
+  fitted,
+  isAt,
+  RETRIES_VERSION,
+  STOPPED_SERVICES_VERSION,
+  type Update,
+} from '../model.ts';
 import { takeTurn } from './turns.ts';
 import type { CheckVolumes } from './volume-check.ts';
 import { reportsOf, whyWaiting } from './waiting.ts';
@@ -131,15 +141,45 @@ async function pullImages(work: Work, tasks: readonly TaskRecord[]) {
   return { specs, warnings };
 }
 
+/**
+ * Pulls the images of the services that the update covers. Stopped services come along with a running one, or they would return on
+ * their old images to data that the new versions have converted. Undefined if no running service can be updated.
+ */
+async function findNewVersions(work: Work) {
+  const state = work.api.driver.peer.state();
+  const { services } = work.update.request;
+  const all = servicesOf(state, work.stack).filter(({ spec }) => spec.service && whyImageStays(spec) === undefined);
+  const running = all.filter((task) => task.desired === 'running' && (services?.includes(serviceName(task)) ?? true));
+  if (running.length === 0) return undefined;
+  const stopped = clusterSupports(state, STOPPED_SERVICES_VERSION)
+    ? all.filter(({ desired }) => desired === 'stopped')
+    : [];
+  const sharing = stopped.filter(({ spec }) => running.some((task) => task.spec.image === spec.image));
+  const found = await pullImages(work, [...running, ...sharing]);
+  if (!found.specs.some(({ name }) => running.some(({ spec }) => spec.name === name))) return { ...found, specs: [] };
+  const others = await pullImages(work, services ? [] : stopped.filter((task) => !sharing.includes(task)));
+  return { specs: [...found.specs, ...others.specs], warnings: [...found.warnings, ...others.warnings] };
+}
+
+/** The machines in reach that run the task. For a stopped task, one that runs another container of its stack. */
+function placesOf({ api, stack }: Work, task: TaskRecord): { readonly slot: number; readonly node: NodeId }[] {
+  const running = ({ slots }: TaskRecord) =>
+    slots.flatMap(({ slot, state }) =>
+      'node' in state && reportsOf(api).isAlive(state.node) ? { slot, node: state.node } : [],
+    );
+  if (task.desired === 'running' || task.slots.length === 0 || !writesData(task)) return running(task);
+  const containers = servicesOf(api.driver.peer.state(), stack).filter(({ spec }) => spec.runtime === 'docker');
+  const [place] = [task, ...containers].flatMap(running);
+  return place === undefined ? [] : [{ slot: 0, node: place.node }];
+}
+
 /** Copies the images to the stack's machines before the downtime. Returns the problem if a new image would leave data behind. */
 async function deliverImages(work: Work, specs: readonly TaskSpec[]): Promise<string | undefined> {
   const { api, images, update, signal } = work;
   const { peer } = api.driver;
   for (const spec of specs) {
     const task = taskNamed(peer.state(), spec.name);
-    const places = (task?.slots ?? []).flatMap(({ slot, state }) =>
-      'node' in state && reportsOf(api).isAlive(state.node) ? { slot, node: state.node } : [],
-    );
+    const places = task === undefined ? [] : placesOf(work, task);
     const bring = (node: NodeId) =>
       images.bring(imageFor(spec, peer.facts().get(node)?.arch ?? ''), node, () => {}, signal);
     const deliveries = [...new Set(places.map(({ node }) => node))].map(bring);
@@ -220,21 +260,23 @@ export async function prepare(work: Work): Promise<Versions | string | undefined
   const { api, stack, update } = work;
   if (update.edit !== undefined) return await prepareEdit(work, update.edit);
   const { state } = api.driver.peer;
-  const { services, retry, minAgeMs } = update.request;
+  const { retry, minAgeMs } = update.request;
   const basis = stackVersion(state(), stack);
-  const wanted = servicesOf(state(), stack).filter(
-    (task) => task.spec.service && (services?.includes(task.spec.service) ?? true) && whyExcluded(task) === undefined,
-  );
-  if (wanted.length === 0) return void (await end(work, 'unchanged', 'no service has an image that can be updated'));
-  const { specs, warnings } = await pullImages(work, wanted);
+  // A schedule would alert every night. A request during a pause also means to keep the present versions, and so ends the pause.
+  const declined = update.isScheduled || pausedUpdate(state(), stack) ? 'unchanged' : 'skipped';
+  if (isStopped(state(), stack)) return void (await end(work, declined, 'it is stopped'));
+  const found = await findNewVersions(work);
+  if (found === undefined) return void (await end(work, 'unchanged', 'no service has an image that can be updated'));
+  const { specs, warnings } = found;
   const failed = retry ? [] : failedAmong(state(), stack, specs.flatMap(fingerprintsOf));
   const known = specs.filter((spec) => fingerprintsOf(spec).some((one) => failed.includes(one)));
   if (known.length > 0) {
     // Versions released together may need each other, so none is applied. `skipped` alerts the user that other services are held up.
-    const waiting = specs.filter((spec) => !known.includes(spec)).map(({ service }) => service);
+    const isRunning = ({ name }: TaskSpec): boolean => taskNamed(state(), name)?.desired === 'running';
+    const waiting = specs.filter((spec) => !known.includes(spec) && isRunning(spec)).map(({ service }) => service);
     const why = `the newest version of ${known.map(({ service }) => service).join(', ')} has failed or was undone before; --retry tries it again`;
     return void (await (waiting.length === 0
-      ? end(work, 'unchanged', why)
+      ? end(work, declined, why)
       : end(work, 'skipped', `${why}, and compose update ${waiting.join(' ')} updates the others without it`)));
   }
   if (specs.length === 0) return void (await end(work, 'unchanged', warnings.join('; ')));
@@ -274,12 +316,14 @@ async function applyVersions(work: Work, { specs, basis }: Versions): Promise<st
   const names = update.edit?.changes.map(({ task }) => task) ?? specs.map(({ name }) => name);
   const changed = running().filter(({ spec }) => names.includes(spec.name));
   const edited = editedTasks(state(), stack);
-  const touched = [...changed, ...edited];
+  const takesStopped = !update.edit && changed.length > 0 && clusterSupports(state(), STOPPED_SERVICES_VERSION);
+  const repinned = takesStopped ? tasksNamed(state(), names) : changed;
+  const touched = [...repinned, ...edited];
   // A service that keeps failing is updated, since the new version may repair it.
   const starting = changed.find((task) => isStarting(reportsOf(api), task));
   if (update.isScheduled && starting) return `${serviceName(starting)} is still starting`;
   if (update.isScheduled && api.clock.wall() > update.deadline) return 'the pull took longer than the window';
-  const isAsPlanned = basis === stackVersion(state(), stack) && (update.edit || changed.length === specs.length);
+  const isAsPlanned = basis === stackVersion(state(), stack) && (update.edit || repinned.length === specs.length);
   const obstacle = whyWaiting(api, stack, touched) ?? (isAsPlanned ? undefined : 'the stack was changed');
   if (obstacle !== undefined) return obstacle;
   const elsewhere = clusterSupports(state(), OPERATIONS_VERSION) ? dataElsewhere(state(), touched) : undefined;

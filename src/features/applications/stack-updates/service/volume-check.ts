@@ -58,8 +58,8 @@ async function checkHere(ctx: FeatureContext, question: Static<typeof Question>,
     signal,
   );
   if (after === undefined) throw new TaskOrgError('image_missing', `${ctx.name} lacks the new image of ${name}`);
-  // The directories of a group or of a replicated volume are found only at a start.
-  const isPlain = spec.group === undefined && spec.replication === undefined;
+  // The directories of a group or of a replicated volume are found only at a start, and a stopped task's may be on another machine.
+  const isPlain = spec.group === undefined && spec.replication === undefined && task.desired !== 'stopped';
   const empty: string[] = [];
   for (const part of (isPlain && (await runtime?.imageVolumeParts?.(replica, [], signal))) || []) {
     const volume = before?.find((one) => `volume/${one.name}` === part.name);
