@@ -9,8 +9,21 @@ const MIN_PART = 6;
 export const isPartOf = (text: string, id: string): boolean =>
   text.length >= MIN_PART && (id.startsWith(text) || id.endsWith(text));
 
-/** Finds a task by id, then by name, then by a unique start or end of its id. Throws not_found or invalid_input. */
-export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
+/** Without `facts`, the id of a container finds nothing. */
+type Source = Pick<Peer, 'state'> & Partial<Pick<Peer, 'facts'>>;
+
+/** As long as the ids that Docker's listings show. */
+const CONTAINER_ID = /^[0-9a-f]{12,64}$/;
+
+function taskOfContainer(peer: Source, id: string): TaskRecord | undefined {
+  if (!CONTAINER_ID.test(id)) return undefined;
+  const replicas = [...(peer.facts?.().values() ?? [])].flatMap(({ copies }) => copies);
+  const replica = replicas.find(({ handle }) => handle.startsWith(id));
+  return replica && peer.state().tasks.get(replica.taskId);
+}
+
+/** Finds a task by id, by name, by a unique start or end of its id, and then by a container's id. Throws not_found or invalid_input. */
+export function findTask(peer: Source, text: string): TaskRecord {
   const { tasks, taskNames } = peer.state();
   const namedId = taskNames.get(text);
   const exact = tasks.get(taskId(text)) ?? (namedId === undefined ? undefined : tasks.get(namedId));
@@ -20,7 +33,7 @@ export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
     throw new TaskOrgError('invalid_input', `${text} is the start or end of ${hits.length} task ids`, {
       hint: 'give the name: task-org ps -a',
     });
-  const [hit] = hits;
+  const hit = hits[0] ?? taskOfContainer(peer, text);
   if (hit) return hit;
   throw new TaskOrgError('not_found', `no task ${text}`, { hint: 'task-org ps -a lists them' });
 }
@@ -30,7 +43,7 @@ const isDockerName = ({ name, stack, service }: TaskRecord['spec'], text: string
   text === `${name}-1` || (text === stack && text === service);
 
 /** Like `findTask`, and then by the name that the container of a Compose service has under Docker. */
-export function findTaskOrContainer(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
+export function findTaskOrContainer(peer: Source, text: string): TaskRecord {
   try {
     return findTask(peer, text);
   } catch (error) {

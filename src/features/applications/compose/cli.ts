@@ -4,7 +4,7 @@ import { buildCommand, pushCommand } from './cli/build-command.ts';
 import { addCompatibility } from './cli/compatibility.ts';
 import { configCommand } from './cli/config.ts';
 import { cpCommand } from './cli/cp.ts';
-import type { DownFlags } from './cli/down.ts';
+import type { DownFlags } from './cli/down-services.ts';
 import { execCommand } from './cli/exec.ts';
 import { imagesCommand } from './cli/images.ts';
 import { lsCommand, psCommand } from './cli/listings.ts';
@@ -16,7 +16,7 @@ import { scaleCommand } from './cli/scale.ts';
 import { stateCommands, withTimeout } from './cli/state.ts';
 import { statsCommand } from './cli/stats.ts';
 import { topCommand } from './cli/top.ts';
-import { upCommand } from './cli/up-command.ts';
+import { createCommand, upCommand } from './cli/up-command.ts';
 import { versionCommand } from './cli/version.ts';
 import { waitCommand } from './cli/wait-command.ts';
 
@@ -34,6 +34,7 @@ export function composeCommands(
     .option('--profile <name>', 'enable a profile (repeatable)', collect, [])
     .option('--env-file <file>', 'variables to use instead of .env (repeatable)', collect, []);
   upCommand(compose);
+  createCommand(compose);
   downCommand(compose);
   psCommand(compose);
   logsCommand(compose);
@@ -93,7 +94,7 @@ function checkoutCommand(compose: Command): void {
 
 function downCommand(compose: Command): void {
   const command = withTimeout(compose.command('down [service...]'))
-    .description('stop and remove all services, or the named ones and their dependents; their data stays')
+    .description("stop and remove the file's services, or the named ones and their dependents; their data stays")
     .option(
       '-v, --volumes',
       'also delete the volumes that the files name, with their backups, but no binds or external volumes; task-org restore --trash brings them back for 7 days',
@@ -110,11 +111,9 @@ function downCommand(compose: Command): void {
     )
     .option(
       '--remove-orphans',
-      'orphans are always removed; this also takes down a stack that came from an unrelated file',
+      'also remove services that are no longer in the file, or a stack that came from an unrelated file',
     );
   clientAction(command, async (client, services: string[], flags: DownFlags) =>
-    services.length === 0
-      ? (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags)
-      : (await import('./cli/down-services.ts')).downServices(client, await loadOptions(compose), services, flags),
+    (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags, services),
   );
 }

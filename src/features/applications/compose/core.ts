@@ -8,7 +8,7 @@ import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, stagePart } from './core/commands.ts';
-import { type RemoveBody, removeStack, trackDeletedHolders } from './core/removal.ts';
+import { type RemoveBody, removeServiceData, removeStack, trackDeletedHolders } from './core/removal.ts';
 import { fileParts, importRevision, reservedFiles, revisions, stageFiles } from './core/revisions.ts';
 import { followersController } from './core/followers.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
@@ -21,7 +21,7 @@ export { checkFeatures, draftTask, type PlanStep, planDeployment } from './core/
 
 export const composeCore: FeatureCore = {
   records: [stacks, stagedParts, globalTasks, adoptions, revisions, fileParts, reservedFiles],
-  commands: [stagePart, deployStack, removeStack, resizeGlobalTask, stageFiles, importRevision],
+  commands: [stagePart, deployStack, removeStack, removeServiceData, resizeGlobalTask, stageFiles, importRevision],
   afterApply: indexGlobalTasks,
   controllers: [globalModeController, followersController],
 };

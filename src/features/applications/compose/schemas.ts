@@ -76,7 +76,7 @@ export const DeployRequest = Closed({
   reuseBuilds: Flag('after down: run the built images that ran before, unless their tags name newer ones'),
   followTags: Names('services that give up an image that was chosen by imageIds'),
   noDeps: Flag('start these tasks without waiting for others'),
-  noStart: Flag('start no task that does not run now'),
+  noStart: Flag('start no container: a task that is replaced stops'),
   keepStopped: Names('tasks that are deployed but not started'),
   hasAdoptionChoices: Flag('the tasks follow what adopt chose for this stack; required for an adopted one'),
   adoption: Type.Optional(StartAdopted),

@@ -15,7 +15,7 @@ services:
   tool: {image: a, profiles: [tools], volumes: ["cache:/cache"]}
 volumes: {library: , cache: , unused: }`;
 
-function named(text: string, flags: { projectName?: string; hasFileFlag?: boolean } = {}) {
+function named(text: string, flags: { projectName?: string; hasFileFlag?: boolean; profile?: string[] } = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'down-'));
   onTestFinished(() => rmSync(dir, { recursive: true }));
   const path = join(dir, 'compose.yaml');
@@ -24,10 +24,12 @@ function named(text: string, flags: { projectName?: string; hasFileFlag?: boolea
   return namedData({ get: async () => ({}) } as never, options);
 }
 
-it('a file names the volumes that its services mount, in any profile', async () => {
+it('a file names the volumes that its services mount, in the enabled profiles', async () => {
+  const app = { volumes: ['photos_library'], tasks: ['photos-app'] };
   const all = { volumes: ['photos_library', 'photos_cache'], tasks: ['photos-app', 'photos-tool'] };
-  expect(await named(FILE)).toEqual(all);
-  expect(await named(FILE, { projectName: 'photos', hasFileFlag: true })).toEqual(all);
+  expect(await named(FILE)).toEqual(app);
+  expect(await named(FILE, { projectName: 'photos', hasFileFlag: true })).toEqual(app);
+  expect(await named(FILE, { profile: ['tools'] })).toEqual(all);
 });
 
 it('all data is meant with -p alone, and with a file that cannot be read', async () => {

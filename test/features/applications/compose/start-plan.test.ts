@@ -29,6 +29,12 @@ it('restarts the dependents that ask for it, unless --no-deps is given', () => {
   expect(plan(all, { verb: 'restart', noDeps: true })).toEqual(['restart db']);
 });
 
+it('starts a stopped dependency for start, but not for restart', () => {
+  const all = [task('web', { dependsOn: [{ task: 'db' }] }, 'pending'), task('db', {}, 'pending')];
+  expect(plan(all, { verb: 'start' })).toEqual(['start db', 'start web']);
+  expect(plan(all, { verb: 'restart' })).toEqual(['restart web']);
+});
+
 it('starts a service that has exited again, and leaves a running one alone', () => {
   const binds = [{ volume: 'site', seed: 'new' }];
   expect(plan([task('job', {}, 'finished')], { verb: 'start' })).toEqual(['restart job']);

@@ -12,6 +12,7 @@ const WITH_SECRET = `${web('secrets: [a]')}\nsecrets: {a: {file: ./missing}}`;
 afterEach(() => {
   vi.restoreAllMocks();
   vi.unstubAllEnvs();
+  process.exitCode = undefined;
 });
 
 async function dryRun(text: string, answer: object, check: boolean): Promise<void> {
@@ -33,12 +34,23 @@ it('passes a sound plan', () => expect(dryRun(web(), PLAN, true)).resolves.toBeU
 
 it.each([
   ['refused', web(), { ...PLAN, blocked: 'no machine allows it' }],
-  ['unreachable', web(), new TaskOrgError('unreachable', 'no peer')],
-  ['image_missing', web('pull_policy: never'), { ...PLAN, steps: [NO_IMAGE] }],
   ['invalid_input', WITH_SECRET, PLAN],
-])('fails with %s where a plain dry run succeeds', async (code, text, answer) => {
-  await dryRun(text, answer, false);
-  await expect(dryRun(text, answer, true)).rejects.toMatchObject({ code });
+])('fails with %s, with or without --check', async (code, text, answer) => {
+  for (const check of [false, true]) await expect(dryRun(text, answer, check)).rejects.toMatchObject({ code });
+});
+
+it('prints its plan and exits with 1 if an image is missing', async () => {
+  const answer = { ...PLAN, steps: [NO_IMAGE] };
+  await dryRun(web('pull_policy: never'), answer, false);
+  expect(process.exitCode).toBe(1);
+  await expect(dryRun(web('pull_policy: never'), answer, true)).rejects.toMatchObject({ code: 'image_missing' });
+});
+
+it('needs a peer only with --check', async () => {
+  const answer = new TaskOrgError('unreachable', 'no peer');
+  await dryRun(web(), answer, false);
+  expect(process.exitCode).toBeUndefined();
+  await expect(dryRun(web(), answer, true)).rejects.toMatchObject({ code: 'unreachable' });
 });
 
 it('fails on a question, unless --yes answers it', async () => {

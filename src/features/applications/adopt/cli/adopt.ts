@@ -52,7 +52,6 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     );
   const { tieBreaker } = await client.get<ClusterView>('/v1/cluster');
   if (tieBreaker?.next !== undefined) printWarnings([`${tieBreaker.message}; next: ${tieBreaker.next}`]);
-  if (flags.dryRun || plans.length === 0) return;
   const newer = plans.find(({ earlier }) => earlier === 'unknown');
   if (newer?.dockerOn !== undefined && !flags.replaceData)
     throw new TaskOrgError(
@@ -70,6 +69,7 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
         hint: "to go on with the cluster's data, run task-org up; to go on with Docker's, add --replace-data",
       },
     );
+  if (flags.dryRun || plans.length === 0) return;
   const risky = views.flatMap(({ project, risks, scripts }) => (risks.length + scripts.length > 0 ? project : []));
   if (risky.length > 0) say(`See the top of the plan of ${risky.join(', ')} for what will be lost or stop working.`);
   await confirm(`Adopt ${plans.map(({ name }) => name).join(', ')}?`, flags.yes);

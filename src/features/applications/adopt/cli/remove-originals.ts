@@ -123,5 +123,6 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       if (!others.some((info) => Name in (info.NetworkSettings?.Networks ?? {})))
         await engine().getNetwork(Id).remove().catch(ignoreEngineError);
     say(isAllDeleted ? 'these are deleted' : 'the others are deleted');
+    if (!isAllDeleted) process.exitCode = 1;
   });
 }

@@ -212,9 +212,12 @@ export async function planBinds(
           show(describeUndo(path, change, project, volume, isCopy ? change.presentSeed.slice(-32) : id));
       }
     },
-    /** Prints the deliveries that differed from the plan. Call this after the tasks have started. */
+    /** Prints the deliveries that differed from the plan, and fails the command if edits were withheld. Call this after the tasks have started. */
     report: async (): Promise<void> => {
-      for (const { volume, path, delivery } of await deliveryReports(client, delivered))
+      const reports = await deliveryReports(client, delivered);
+      if (binds.some(({ change }) => change?.withheld) || reports.some(({ delivery }) => delivery.withheld))
+        process.exitCode = 1;
+      for (const { volume, path, delivery } of reports)
         if (delivery.withheld || binds.some(({ id }) => id === delivery.id)) {
           show(describeDelivery(shownPath(path), delivery));
           show(describeUndo(shownPath(path), delivery, project, volume, delivery.id));

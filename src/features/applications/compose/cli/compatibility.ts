@@ -9,7 +9,6 @@ const UNSUPPORTED_COMMANDS: Readonly<Record<string, string>> = {
   attach: 'task-org compose logs -f shows the output, and task-org compose exec runs a command',
   bridge: 'task-org compose config prints the project',
   commit: 'build the image from a Dockerfile: task-org compose build',
-  create: 'task-org compose up --dry-run checks the project, and up -d creates and starts it',
   events: 'task-org events -f follows the events of the cluster',
   export: 'task-org compose cp SERVICE:PATH - writes a tar archive',
   pause: 'task-org compose stop stops services',

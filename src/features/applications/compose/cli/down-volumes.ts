@@ -1,28 +1,39 @@
 import type { ApiClient } from '#client/api-client.ts';
+import { shortList } from '#model/short-list.ts';
+import { confirm } from '#terminal/confirm.ts';
+import { printWarnings } from '#terminal/output.ts';
+import { projectVolumes } from '#features/data/project-volumes/client.ts';
 import {
   isBindVolume,
   type KnownVolumes,
   type MountPlan,
   planMounts,
 } from '#features/data/project-volumes/document.ts';
-import { type LoadOptions, loadProject } from '../loader/load-project.ts';
+import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { NamedData } from '../service/lifecycle-schemas.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
-import { withStoredVolumes } from './identity.ts';
+import { fetchIdentity, withStoredVolumes } from './identity.ts';
 import { projectInFolder } from './other-file.ts';
 import { unlessInvalid } from './project.ts';
 
 // What the project's files say about the data that `down -v` deletes.
 
 /**
- * The volumes and the tasks that the files name, in any profile. As in Docker, binds and external volumes are left out, unless Docker
- * has the project's present data. Undefined stands for all of the stack's data: there is no file that can be read, or `-p` is given
- * without `-f`, with which Docker reads none either.
+ * The volumes and the tasks of the files' enabled services, or of the `chosen` ones. As in Docker, binds and external volumes are left
+ * out, unless Docker has the project's present data. Undefined stands for all of the stack's data: there is no file that can be read,
+ * or `-p` is given without `-f`, with which Docker reads none either.
  */
-export async function namedData(client: ApiClient, options: LoadOptions): Promise<NamedData | undefined> {
-  if (projectInFolder(options) === undefined) return undefined;
+export async function namedData(
+  client: ApiClient,
+  options: LoadOptions,
+  chosen?: readonly string[],
+): Promise<NamedData | undefined> {
+  const enabled = projectInFolder(options);
+  if (enabled === undefined) return undefined;
+  const isChosen = (service: string): boolean => chosen?.includes(service) ?? enabled.services.has(service);
+  // Which task holds a volume can depend on the services of other profiles.
   for (const profiles of [['*'], options.profiles]) {
     const loaded = unlessInvalid(() => loadProject({ ...options, profiles }));
     if (loaded === undefined) continue;
@@ -31,9 +42,21 @@ export async function namedData(client: ApiClient, options: LoadOptions): Promis
     const named = unlessInvalid(() => {
       const services = serviceMounts(project);
       const { holdings, owners } = planMounts(project, services);
-      const tasks = [...services.map(({ taskName }) => taskName), ...owners.flatMap(({ name }) => name ?? [])];
+      const own = serviceMounts({
+        ...project,
+        services: new Map([...project.services].filter(([name]) => isChosen(name))),
+      });
+      const used = planMounts(project, own).holdings.map(({ volume }) => volume);
+      const isUsed = (owner: string): boolean =>
+        holdings.some(({ task, volume }) => task === owner && used.includes(volume));
+      const tasks = [
+        ...own.map(({ taskName }) => taskName),
+        ...owners.flatMap(({ name }) => name ?? []).filter((name) => own.length === services.length || isUsed(name)),
+      ];
       const isUnderDocker = adoption !== undefined && adoption.phase !== 'adopted';
-      const deleted = holdings.filter((one) => isUnderDocker || keptName(one) === undefined);
+      const deleted = holdings.filter(
+        (one) => used.includes(one.volume) && (isUnderDocker || keptName(one) === undefined),
+      );
       return { volumes: [...new Set(deleted.map(({ volume }) => volume))], tasks };
     });
     if (named !== undefined) return named;
@@ -67,4 +90,29 @@ export function keptByDocker(
     if (knownVolumes[volume]?.isExternal) return `the external volume ${knownVolumes[volume].name}`;
     return isBindVolume(project, volume) ? `the bind ${volume}` : [];
   });
+}
+
+/** Asks before data is deleted that Docker would keep, or that the trash cannot take. Returns true if there is any of the latter. */
+export async function confirmDeletion(
+  client: ApiClient,
+  options: LoadOptions,
+  named: NamedData | undefined,
+  yes: boolean | undefined,
+): Promise<true | undefined> {
+  const name = findProjectName(options);
+  const isDeleted = (volume: string): boolean => named?.volumes.includes(volume) ?? true;
+  const identity = await fetchIdentity(client, name);
+  const unprotected = identity?.unprotected.filter(isDeleted) ?? [];
+  const stored = yes ? [] : (await projectVolumes(client, name)).filter(isDeleted);
+  const binds = keptByDocker(name, stored, options, identity?.volumes);
+  const warnings: string[] = [];
+  if (binds.length > 0)
+    warnings.push(`unlike Docker, this also deletes the cluster's data of ${binds.join(', ')}, with its backups`);
+  if (unprotected.length > 0)
+    warnings.push(
+      `the data of ${shortList(unprotected, 10)} has no backups, so it is deleted for good, without the trash`,
+    );
+  printWarnings(warnings);
+  if (warnings.length > 0) await confirm('Delete it?', yes);
+  return unprotected.length > 0 || undefined;
 }

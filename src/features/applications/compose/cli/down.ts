@@ -1,12 +1,12 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
-import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
 import { mountedHere, unmountCommand, unmountFolder } from '#features/data/live-folders/client.ts';
-import { locate, projectVolumes, removeProjectFiles } from '#features/data/project-volumes/client.ts';
+import { locate, removeProjectFiles } from '#features/data/project-volumes/client.ts';
 import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { NamedData, StackRemoval } from '../service/lifecycle-schemas.ts';
@@ -14,25 +14,21 @@ import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
-import { keptByDocker, namedData } from './down-volumes.ts';
-import { fetchIdentity, withStoredVolumes } from './identity.ts';
+import { type DownFlags, downServices, downUnlessWhole } from './down-services.ts';
+import { confirmDeletion, namedData } from './down-volumes.ts';
+import { withStoredVolumes } from './identity.ts';
 import { confirmOtherFile, describeOtherFile, projectInFolder, wholeStackHint } from './other-file.ts';
 import { isCopyStack, stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
 
-export interface DownFlags {
-  readonly volumes?: boolean;
-  readonly yes?: boolean;
-  readonly removeOrphans?: boolean;
-  readonly rmi?: 'local' | 'all';
-  readonly timeout?: number;
-}
-
 export async function down(
   client: ApiClient,
   options: LoadOptions,
-  { volumes = false, timeout, yes, rmi, removeOrphans }: DownFlags,
+  flags: DownFlags,
+  services: readonly string[] = [],
 ): Promise<void> {
+  if (services.length > 0) return await downServices(client, options, services, flags);
+  const { volumes = false, timeout, yes, rmi, removeOrphans } = flags;
   const name = findProjectName(options);
   if (await isCopyStack(client, name)) {
     for (const task of (await whileElecting(() => remove(client, name, false, { timeout }))).tasks)
@@ -41,8 +37,9 @@ export async function down(
   }
   const project = projectInFolder(options);
   const problem = project && !removeOrphans && (await describeOtherFile(client, project));
-  if (problem) return printWarnings([`nothing is removed: ${problem}; ${wholeStackHint(name)}`]);
+  if (problem) throw new TaskOrgError('refused', `nothing is removed: ${problem}`, { hint: wholeStackHint(name) });
   const isOther = removeOrphans === true && (await confirmOtherFile(client, project, { yes: yes === true }));
+  if (project && !isOther && (await downUnlessWhole(client, options, project, flags))) return;
   // Its binds and anonymous volumes may have the same names as those of the stack.
   const named = volumes ? (isOther ? { volumes: [], tasks: [] } : await namedData(client, options)) : undefined;
   const unprotected = volumes ? await confirmDeletion(client, options, named, yes) : undefined;
@@ -71,31 +68,6 @@ export async function down(
   if (isAllDeleted || trash !== undefined) noteDeletedData(trash?.[0]);
   if (!volumes && tasks.length > 0) await noteOutdatedCopies(client, options);
   if (images) await removeImages(client, images);
-}
-
-/** Asks before data is deleted that Docker would keep, or that the trash cannot take. Returns true if there is any of the latter. */
-async function confirmDeletion(
-  client: ApiClient,
-  options: LoadOptions,
-  named: NamedData | undefined,
-  yes: boolean | undefined,
-): Promise<true | undefined> {
-  const name = findProjectName(options);
-  const isDeleted = (volume: string): boolean => named?.volumes.includes(volume) ?? true;
-  const identity = await fetchIdentity(client, name);
-  const unprotected = identity?.unprotected.filter(isDeleted) ?? [];
-  const stored = yes ? [] : (await projectVolumes(client, name)).filter(isDeleted);
-  const binds = keptByDocker(name, stored, options, identity?.volumes);
-  const warnings: string[] = [];
-  if (binds.length > 0)
-    warnings.push(`unlike Docker, this also deletes the cluster's data of ${binds.join(', ')}, with its backups`);
-  if (unprotected.length > 0)
-    warnings.push(
-      `the data of ${shortList(unprotected, 10)} has no backups, so it is deleted for good, without the trash`,
-    );
-  printWarnings(warnings);
-  if (warnings.length > 0) await confirm('Delete it?', yes);
-  return unprotected.length > 0 || undefined;
 }
 
 const remove = (

@@ -24,7 +24,7 @@ import { pathsToImport } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
 import { type StackDraft, translateProject } from '../translate/stack.ts';
 import { stackRoute } from './project.ts';
-import { isStrict, type UpFlags } from './up-flags.ts';
+import { checkForUp, isStrict, type UpFlags } from './up-flags.ts';
 
 // Turns host paths into volumes: those of the kind `replicated`, or with `up --import-binds` all that are written.
 // Later deployments learn from the cluster which paths those are.
@@ -131,13 +131,10 @@ export async function planImports(
     }
     const binds = specs.flatMap((spec) => spec.binds ?? []).filter((bind) => isWithin(bind.source, source.path));
     let one: BindImport = { ...source, sources: binds.map((bind) => bind.source), isMissing: local.kind === 'missing' };
-    try {
+    await checkForUp(flags, async () => {
       expectSource(one, local.identity, isSelected, project.name);
       one = { ...one, bytes: await checkImportable(one.path, one.sources) };
-    } catch (error) {
-      if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
-      printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
-    }
+    });
     imports.push(one);
   }
   if (imports.length === 0) note('there is no host path to import');

@@ -5,7 +5,7 @@ import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { onlyOn } from '#model/task-sites.ts';
 import { summarizeReplication } from '#features/data/replication/text.ts';
 import type { SlotView } from '#services/api/schemas.ts';
-import { clientAction, collect, listOptions } from '#terminal/command.ts';
+import { clientAction, collect, listOptions, wideOption } from '#terminal/command.ts';
 import {
   age,
   applyFilters,
@@ -17,8 +17,10 @@ import {
   shortId,
 } from '#terminal/output.ts';
 import type { ServiceView, StackDetail, StackView } from '../schemas.ts';
-import { projectName, stackRoute } from './project.ts';
-import { listServices } from './replicas.ts';
+import { CONTAINER_TITLES, containerFields, dockerStatus } from './container-fields.ts';
+import { isTemplate, printTemplate, templateOption } from './format.ts';
+import { loadOptions, projectName, stackRoute } from './project.ts';
+import { listServices, replicasOf } from './replicas.ts';
 import { stateWithHealth } from './wait.ts';
 
 const RESTORED: Column<Pick<SlotView, 'restore'>> = {
@@ -42,24 +44,18 @@ const REPLICATION: Column<Pick<SlotView, 'replication'>> = {
 const COPY_OF: Column<StackView> = { title: 'COPY OF', value: ({ copyOf = '' }) => copyOf };
 
 const STATUSES = ['paused', 'restarting', 'removing', 'running', 'dead', 'created', 'exited'];
-/** Docker's status for each state. A replica in any other state has yet to start. */
-const STATUS_OF: Readonly<Record<string, string>> = {
-  running: 'running',
-  stopping: 'running',
-  backoff: 'restarting',
-  moving: 'restarting',
-  exited: 'exited',
-  stopped: 'exited',
-  finished: 'exited',
-  failed: 'exited',
-  lost: 'dead',
-};
 
 interface PsFlags extends ListOptions {
   readonly all?: boolean;
   readonly services?: boolean;
   readonly status: readonly string[];
 }
+
+const HAS_PROCESS = ['running', 'restarting'];
+
+/** The table also shows replicas that should run and do not. A script would take those for running ones. */
+const isForScripts = ({ quiet, services, format = 'table' }: PsFlags): boolean =>
+  quiet || services || format !== 'table';
 
 /** The rows that `ps` shows. `--filter status=` is another way to write `--status`, and a row may match any of them. */
 export function selectRows<T extends { readonly state: string }>(rows: readonly T[], flags: PsFlags): T[] {
@@ -70,34 +66,53 @@ export function selectRows<T extends { readonly state: string }>(rows: readonly 
     throw new TaskOrgError('invalid_input', `status ${unknown}: expected one of ${STATUSES.join(', ')}`);
   const isShown = ({ state }: T): boolean =>
     statuses.length > 0
-      ? statuses.includes(STATUS_OF[state] ?? 'created')
-      : flags.all === true || (state !== 'stopped' && state !== 'finished');
+      ? statuses.includes(dockerStatus(state))
+      : flags.all === true ||
+        (isForScripts(flags) ? HAS_PROCESS.includes(dockerStatus(state)) : state !== 'stopped' && state !== 'finished');
   return applyFilters(
     rows.filter(isShown),
     filter.filter((text) => !text.startsWith('status=')),
   );
 }
 
-/** A service may have one-off tasks without being deployed. */
-async function listWithOneOffs(client: ApiClient, compose: Command, names: readonly string[]): Promise<ServiceView[]> {
+/** The named services, or all. A service may have one-off tasks without being deployed. */
+async function listTasks(
+  client: ApiClient,
+  compose: Command,
+  names: readonly string[],
+  withOneOffs: boolean,
+): Promise<ServiceView[]> {
   const stack = await client.get<StackDetail>(stackRoute(await projectName(compose))).catch(ignoreNotFound);
-  const oneOffs = (stack?.oneOffs ?? []).filter(({ service }) => names.length === 0 || names.includes(service));
+  const oneOffs = (withOneOffs ? (stack?.oneOffs ?? []) : []).filter(
+    ({ service }) => names.length === 0 || names.includes(service),
+  );
   const isDeployed = (name: string): boolean => stack?.tasks.some(({ service }) => service === name) === true;
   const others = names.filter((name) => isDeployed(name) || !oneOffs.some(({ service }) => service === name));
-  return [...(names.length > 0 && others.length === 0 ? [] : await listServices(client, compose, others)), ...oneOffs];
+  const chosen =
+    names.length > 0 && others.length === 0
+      ? undefined
+      : await (await import('./other-file.ts')).deployedAmong(client, await loadOptions(compose), others);
+  return [...(chosen === undefined ? [] : await listServices(client, compose, chosen)), ...oneOffs];
 }
 
 export function psCommand(compose: Command): void {
-  const command = listOptions(compose.command('ps [service...]'))
+  const command = wideOption(compose.command('ps [service...]'))
     .description("list the project's replicas")
+    .addOption(templateOption())
+    .option('-q, --quiet', "only container ids, or the task's id where there is no container")
+    .option('-f, --filter <key=value>', 'filter rows (repeatable)', collect, [])
+    .option('--no-trunc', 'do not truncate output')
     .option('-a, --all', 'include stopped and finished ones, and those of compose run')
     .option('--status <status>', `only replicas with this status (repeatable): ${STATUSES.join(', ')}`, collect, [])
     .option('--services', 'only service names')
     .option('--orphans', 'accepted for compatibility: orphans are always listed');
   clientAction(command, async (client, names: string[], flags: PsFlags) => {
-    const tasks = await (flags.all ? listWithOneOffs : listServices)(client, compose, names);
-    const rows = tasks.flatMap(({ id, name, service, image, ingress, loopbackPorts, publishedOn, domains, slots }) =>
-      slots.map((slot) => ({
+    const tasks = await listTasks(client, compose, names, flags.all === true);
+    const rows = replicasOf(tasks).map((replica) => {
+      const { task, name: _, ...slot } = replica;
+      const { id, name, service, image, ingress, loopbackPorts, publishedOn, domains } = task;
+      return {
+        ...containerFields(replica, flags.trunc !== false),
         id,
         name,
         service,
@@ -107,13 +122,14 @@ export function psCommand(compose: Command): void {
         ...(publishedOn && { publishedOn }),
         ...(domains && { domains }),
         ...slot,
-      })),
-    );
+      };
+    });
     const items = selectRows(rows, flags);
     if (flags.services) {
       for (const name of new Set(items.map(({ service }) => service))) print(name);
       return;
     }
+    if (isTemplate(flags.format) && !flags.quiet) return printTemplate(flags.format, CONTAINER_TITLES, items);
     const portsOf = ({
       domains = [],
       ingress,
@@ -145,8 +161,8 @@ export function psCommand(compose: Command): void {
         ...(items.some(({ restore }) => restore) ? [RESTORED] : []),
         { title: 'ERROR', value: ({ error }) => error, width: 60 },
       ],
-      ({ id }) => id,
-      { ...flags, filter: [] },
+      ({ id, handle }) => handle || id,
+      { ...flags, format: flags.quiet ? 'table' : (flags.format ?? 'table'), filter: [] },
     );
   });
 }
@@ -157,6 +173,12 @@ export function lsCommand(compose: Command): void {
     .option('-a, --all', 'accepted for compatibility: stopped projects are always listed');
   clientAction(command, async (client, flags: ListOptions) => {
     const listing = await client.get<Listing<StackView>>('/v1/stacks');
+    if (flags.format === 'json' && !flags.quiet) {
+      const stacks = applyFilters(listing.items, flags.filter);
+      return print(
+        JSON.stringify(stacks.map((one) => ({ Name: one.name, Status: one.status, ConfigFiles: one.source, ...one }))),
+      );
+    }
     printList(
       listing,
       [

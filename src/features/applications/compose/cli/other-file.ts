@@ -3,10 +3,11 @@ import { join } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { repositoryOf } from '#model/image-reference.ts';
+import { shortList } from '#model/short-list.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { ignoreUnavailable, projectVolumes } from '#features/data/project-volumes/client.ts';
 import { CHECKOUT_FILE, planMounts } from '#features/data/project-volumes/document.ts';
-import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
+import { findProjectName, type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { StackDetail } from '../schemas.ts';
 import { storedOptions } from '../stored-project.ts';
 import { imageOf } from '../translate/names.ts';
@@ -118,8 +119,8 @@ export async function guardOtherStack(
 export const wholeStackHint = (name: string): string => `to act on that stack, use task-org compose -p ${name}`;
 
 /**
- * The services that a command such as `stop` acts on. An empty list means all, and undefined none. With a file that is unrelated to
- * the stack, they are only those that the file has, as in Docker. Any other file also acts on the services that it has dropped.
+ * The services that a command such as `stop` acts on. An empty list means all, and undefined none. As in Docker, a command without
+ * names leaves out orphans and the services of other profiles.
  */
 export async function servicesOfFile(
   client: ApiClient,
@@ -127,16 +128,44 @@ export async function servicesOfFile(
   named: readonly string[],
 ): Promise<readonly string[] | undefined> {
   const project = projectInFolder(options);
-  const unknown = named.find((service) => !project?.allServices.has(service));
-  const other = project && (await findOtherOrigin(client, project));
-  if (!project || !other) return named;
-  const { problem, isOnOtherMachine } = other;
-  const hint = wholeStackHint(project.name);
-  if (isOnOtherMachine) throw new TaskOrgError('refused', `nothing was changed: ${problem}`, { hint });
-  if (named.length > 0 && !unknown) return named;
-  if (unknown) throw new TaskOrgError('not_found', `this file has no service ${unknown}: ${problem}`, { hint });
-  printWarnings([`${problem}; ${hint}`]);
+  if (project === undefined) return named;
+  const other = await findOtherOrigin(client, project);
+  if (other !== undefined) {
+    const { problem, isOnOtherMachine } = other;
+    const hint = wholeStackHint(project.name);
+    const unknown = named.find((service) => !project.allServices.has(service));
+    if (isOnOtherMachine) throw new TaskOrgError('refused', `nothing was changed: ${problem}`, { hint });
+    if (unknown) throw new TaskOrgError('not_found', `this file has no service ${unknown}: ${problem}`, { hint });
+    if (named.length === 0) printWarnings([`${problem}; ${hint}`]);
+  }
+  if (named.length > 0) return named;
   const deployed = (await fetchAllServices(client, project.name)).map(({ service }) => service);
-  const own = deployed.filter((service) => project.allServices.has(service));
+  const own = deployed.filter((service) => project.services.has(service));
+  if (own.length === deployed.length) return [];
+  if (other === undefined)
+    noteLeftOut(
+      deployed.filter((service) => !own.includes(service)),
+      project.name,
+    );
   return own.length > 0 ? own : undefined;
+}
+
+export const noteLeftOut = (services: readonly string[], stack: string): void =>
+  note(
+    `left out ${shortList(services, 10)}: not in the file or its enabled profiles; task-org compose -p ${stack} acts on all services`,
+  );
+
+/** Leaves out the services that the file has and the cluster has not. An empty list means all, and undefined none. */
+export async function deployedAmong(
+  client: ApiClient,
+  options: LoadOptions,
+  services: readonly string[] | undefined,
+): Promise<readonly string[] | undefined> {
+  if (services === undefined) return undefined;
+  const deployed = (await fetchAllServices(client, findProjectName(options))).map(({ service }) => service);
+  if (services.length === 0) return deployed.length > 0 ? services : undefined;
+  const isAbsent = (service: string): boolean =>
+    !deployed.includes(service) && projectInFolder(options)?.allServices.has(service) === true;
+  const others = services.filter((service) => !isAbsent(service));
+  return others.length > 0 ? others : undefined;
 }

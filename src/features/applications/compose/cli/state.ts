@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { clientAction } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
@@ -37,8 +38,8 @@ export function stateCommands(compose: Command): void {
   );
   const stop = withTimeout(compose.command('stop [service...]')).description('stop services in dependency order');
   clientAction(stop, async (client, named: string[], { timeout }: { timeout?: number }) => {
-    const services = await inFile(client, compose, named);
-    if (services === undefined) return;
+    const services = await deployedInFile(client, compose, named);
+    if (services === undefined) return note('no container to stop');
     for (const task of await change(client, await projectName(compose), 'stop', { services, timeout })) print(task);
   });
   const begin = compose
@@ -64,13 +65,22 @@ export function stateCommands(compose: Command): void {
 const inFile = async (client: ApiClient, compose: Command, named: readonly string[]) =>
   (await import('./other-file.ts')).servicesOfFile(client, await loadOptions(compose), named);
 
+const deployedInFile = async (client: ApiClient, compose: Command, named: readonly string[]) =>
+  (await import('./other-file.ts')).deployedAmong(
+    client,
+    await loadOptions(compose),
+    await inFile(client, compose, named),
+  );
+
 async function change(client: ApiClient, stack: string, verb: string, body: object): Promise<string[]> {
   const {
     tasks,
     warnings = [],
     trash = [],
+    isIncomplete,
   } = await client.json<StackRemoval>('POST', `${stackRoute(stack)}/${verb}`, body);
   printWarnings(warnings);
+  if (isIncomplete) process.exitCode = 1;
   for (const entry of trash) noteDeletedData(entry);
   return tasks;
 }
@@ -83,7 +93,10 @@ async function start(
   { timeout, deps, wait = false, waitTimeout }: StartFlags,
 ): Promise<void> {
   const services = await inFile(client, compose, named);
-  if (services === undefined) return;
+  if (services === undefined)
+    throw new TaskOrgError('not_found', 'no service of this file is deployed', {
+      hint: 'task-org up -d creates and starts them',
+    });
   const options = await loadOptions(compose);
   const name = findProjectName(options);
   const noDeps = deps === false || undefined;
@@ -102,13 +115,10 @@ function killCommand(compose: Command): void {
     .command('kill [service...]')
     .description('kill running services and leave them stopped, or send them another signal')
     .option('-s, --signal <signal>', 'such as HUP', 'SIGKILL')
-    .option(
-      '--remove-orphans',
-      'orphans are always included; this also kills a stack that came from an unrelated file',
-    );
+    .option('--remove-orphans', 'also kill the services that the file does not have or enable');
   type Flags = { signal: string; removeOrphans?: boolean };
   clientAction(command, async (client, named: string[], { signal, removeOrphans }: Flags) => {
-    const services = removeOrphans ? named : await inFile(client, compose, named);
+    const services = removeOrphans ? named : await deployedInFile(client, compose, named);
     const isDeployed = services !== undefined && (await listServices(client, compose, services)).length > 0;
     const tasks = isDeployed ? await change(client, await projectName(compose), 'kill', { services, signal }) : [];
     for (const task of tasks) print(task);
@@ -127,7 +137,7 @@ function rmCommand(compose: Command): void {
     .option('-v, --volumes', 'also delete anonymous volumes, which stay in the trash for 7 days');
   type Flags = { force?: boolean; stop?: boolean; volumes?: boolean };
   clientAction(command, async (client, names: string[], { force, stop, volumes }: Flags) => {
-    const chosen = await inFile(client, compose, names);
+    const chosen = await deployedInFile(client, compose, names);
     const services = (chosen ? await listServices(client, compose, chosen) : [])
       .filter(({ state, slots }) => stop || state === 'stopped' || slots.every((slot) => hasExited(slot.state)))
       .map(({ service }) => service);

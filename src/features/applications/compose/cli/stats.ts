@@ -2,9 +2,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import type { NodeView, StatsView } from '#services/api/schemas.ts';
-import { clientAction, formatOption, wideOption } from '#terminal/command.ts';
+import { clientAction, wideOption } from '#terminal/command.ts';
 import { bytes, type Listing, print, printTable, printWarnings } from '#terminal/output.ts';
 import type { ServiceView } from '../schemas.ts';
+import { isTemplate, printTemplate, templateOption } from './format.ts';
 import { isRunning, listServices, type Replica, replicasOf } from './replicas.ts';
 import { decimalSize } from './sizes.ts';
 
@@ -36,7 +37,7 @@ export function statsCommand(compose: Command): void {
   const command = wideOption(compose.command('stats [service...]'))
     .description('show the resource usage of replicas on all machines, until interrupted')
     .option('-a, --all', 'include replicas that do not run')
-    .addOption(formatOption('table, or json (one object a line)'))
+    .addOption(templateOption())
     .option('--no-stream', 'print one reading and exit')
     .option('--no-trunc', 'do not truncate container ids');
   clientAction(command, async (client, names: string[], flags: StatsFlags) => {
@@ -64,6 +65,7 @@ async function printReading(client: ApiClient, tasks: readonly ServiceView[], fl
       return statsRow(replica, usage, machineBytes, flags.trunc);
     });
   if (flags.format === 'json') for (const row of rows) print(JSON.stringify(row));
+  else if (isTemplate(flags.format)) printTemplate(flags.format, { ...TITLES, Container: 'CONTAINER' }, rows);
   else {
     if (flags.stream && process.stdout.isTTY) process.stdout.write(CLEAR_SCREEN);
     const columns = Object.entries(TITLES).map(([key, title]) => ({

@@ -16,8 +16,15 @@ export function upCommand(compose: Command): void {
     .option('-d, --detach', 'return once the services have started')
     .option('--wait', 'return once they are healthy')
     .option('--wait-timeout <duration>', 'give up waiting after this time', wholeSeconds(1))
-    .option('--dry-run', 'print the plan, and whether each mount survives the loss of a machine')
-    .addOption(new Option('--check', 'as --dry-run, but fail if up would refuse the plan').implies({ dryRun: true }))
+    .option(
+      '--dry-run',
+      'print the plan, and whether each mount survives the loss of a machine; fail if up would refuse it',
+    )
+    .addOption(
+      new Option('--check', 'as --dry-run, but also fail if up would ask, or no peer answers').implies({
+        dryRun: true,
+      }),
+    )
     .option('--build', 'build images even if they exist')
     .option('--no-build', 'build no images')
     .addOption(pullOption())
@@ -25,7 +32,7 @@ export function upCommand(compose: Command): void {
     .option('--force-recreate', 'also replace unchanged containers')
     .option('--no-recreate', 'leave existing services as they are, even if they have changed')
     .option('--no-deps', 'neither start nor wait for the services that the named ones depend on')
-    .option('--no-start', 'create or update the services without starting any')
+    .option('--no-start', 'create or update the services without starting any; a replaced one stops')
     .option('--scale <service=number>', "replicas, instead of the file's (repeatable)", collect, [])
     .option(
       '-t, --timeout <duration>',
@@ -75,5 +82,23 @@ export function upCommand(compose: Command): void {
     .addOption(formatOption('table, or json'));
   clientAction(command, async (client, services: string[], flags: UpFlags) =>
     (await import('./up.ts')).up(client, await optionsOrStored(compose, () => client), services, flags),
+  );
+}
+
+/** The options of `up` that `create` has too. */
+const CREATE_OPTIONS = ['build', 'dryRun', 'pull', 'quietPull', 'recreate', 'removeOrphans', 'scale', 'yes'];
+
+/** Call this after `upCommand`. */
+export function createCommand(compose: Command): void {
+  const command = compose
+    .command('create [service...]')
+    .description('create or update the services, as up --no-start does');
+  for (const option of compose.commands.find((one) => one.name() === 'up')?.options ?? [])
+    if (CREATE_OPTIONS.includes(option.attributeName())) command.addOption(option);
+  clientAction(command, async (client, services: string[], flags: UpFlags) =>
+    (await import('./up.ts')).up(client, await optionsOrStored(compose, () => client), services, {
+      ...flags,
+      start: false,
+    }),
   );
 }

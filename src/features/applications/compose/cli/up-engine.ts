@@ -19,7 +19,7 @@ import type { StackDraft } from '../translate/stack.ts';
 import type { BindImport } from './import-binds.ts';
 import { otherNames } from './other-names.ts';
 import { whileNoMaster } from './retry.ts';
-import { isStrict, type UpFlags } from './up-flags.ts';
+import { checkForUp, isStrict, type UpFlags } from './up-flags.ts';
 import { printAllWarnings } from './up-plan.ts';
 
 // Finds a project's existing data for `up`, in the local engine or in the cluster under another name.
@@ -86,13 +86,13 @@ export async function findExistingData(
     note(
       `${flags.dryRun ? 'would import' : 'importing'} ${label(one)}${one.use?.hasData ? ", over the cluster's" : ''}`,
     );
-  if (isStrict(flags)) {
+  await checkForUp(flags, async () => {
     const unimported = skipped.filter((one) => isNewer.get(one));
     if (isRequired) expectWhole(unimported, volumes.length > 0 || engine?.containers.length ? withheld : []);
     expectImportable(volumes);
     const copied = [...paths, ...volumes.map(({ directory }) => directory)];
     await expectCopyable(client, { ...draft, project: project.name }, copied, engine?.writers ?? []);
-  }
+  });
   // Under Docker, a second instance has volumes of its own, but the same folders.
   const isSeparate = isNamed && !draft.holdings.some(({ path, isData }) => path !== undefined && isData);
   return {

@@ -1,5 +1,6 @@
 import { TaskOrgError } from '#model/errors.ts';
 import { confirm } from '#terminal/confirm.ts';
+import { printWarnings } from '#terminal/output.ts';
 
 export interface UpFlags {
   readonly detach?: boolean;
@@ -55,6 +56,18 @@ export interface UpFlags {
 
 /** False for a plain dry run, which prints its plan in spite of what `up` would refuse. */
 export const isStrict = ({ dryRun, check }: UpFlags): boolean => !dryRun || check === true;
+
+/** Runs a step that may refuse the deployment. A plain dry run goes on to print its plan, and then exits with 1. It needs no peer. */
+export async function checkForUp<T>(flags: UpFlags, check: () => T | Promise<T>): Promise<T | undefined> {
+  try {
+    return await check();
+  } catch (error) {
+    if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
+    printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
+    if (error.code !== 'unreachable') process.exitCode = 1;
+    return undefined;
+  }
+}
 
 /** A dry run asks nothing. `--check` fails instead, as `up` does without a terminal. */
 export async function confirmUp(question: string, { dryRun, check, yes, onQuestion }: UpFlags): Promise<void> {

@@ -30,7 +30,7 @@ import { expectBackedUp, expectOriginalsUnchanged, planImports } from './import-
 import { captureProject, fetchRevisions } from './kept-files.ts';
 import { expectDataKept } from './kind-changes.ts';
 import { stackRoute } from './project.ts';
-import { isStrict, type UpFlags } from './up-flags.ts';
+import { checkForUp, type UpFlags } from './up-flags.ts';
 import { applyUpFlags, stopsOnExit } from './up-overrides.ts';
 
 export type Prepared = Awaited<ReturnType<typeof prepare>>;
@@ -112,7 +112,7 @@ export async function prepare(
   const replication = flags.replication ?? kept?.replication;
   setProjectReplication(loaded, replication);
   const current = await withStoredVolumes(client, chosen);
-  if (flags.importBinds && isStrict(flags)) await expectOriginalsUnchanged(client, current);
+  if (flags.importBinds) await checkForUp(flags, () => expectOriginalsUnchanged(client, current));
   if (!adopting && !stored) await expectDataKept(client, current, flags, options.bindSources === undefined);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
@@ -146,7 +146,7 @@ export async function prepare(
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],
-    values: projectValues({ ...project, services: selected.services }, read, isStrict(flags) ? 'error' : 'warn'),
+    values: projectValues({ ...project, services: selected.services }, read, 'error'),
     source: project.files.join(),
     ...(project.knownVolumes && { volumes: namedVolumesOf(mountPlan), ...(folder && { folder }) }),
     ...(keep && { keep }),

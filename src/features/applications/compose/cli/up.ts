@@ -17,7 +17,7 @@ import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import { attach } from './up-attach.ts';
 import { findExistingData, warnOfOtherNames } from './up-engine.ts';
-import { confirmUp, isStrict, type UpFlags } from './up-flags.ts';
+import { checkForUp, confirmUp, type UpFlags } from './up-flags.ts';
 import { printNotices } from './up-notices.ts';
 import { stopsOnExit } from './up-overrides.ts';
 import { describeAction, offlinePlan, type Preview, printAllWarnings, printPlan } from './up-plan.ts';
@@ -42,16 +42,13 @@ export async function up(
   let edit = await checkEdit?.();
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
   const local = options.stored ? { tasks: [], holdings: [] } : draft;
-  const mountLive = await planLiveBinds(
-    client,
-    { project, draft: local },
-    { since, useProject: flags.useProject },
-  ).catch((error: unknown) => {
-    if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
-    printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
-  });
+  const mountLive = await checkForUp(flags, () =>
+    planLiveBinds(client, { project, draft: local }, { since, useProject: flags.useProject }),
+  );
   const binds = await planBinds(client, mountPlan, flags, untouched);
   const withheld = binds.view.flatMap((bind) => (bind.withheld ? bind.path : []));
+  // The rest is deployed, but not all that was asked for.
+  if (withheld.length > 0) process.exitCode = 1;
   const tasks = request.tasks.map(binds.withKeptSeeds);
   const route = `${stackRoute(project.name)}?id=${randomBytes(16).toString('base64url')}`;
   let followTags: string[] | undefined;
@@ -108,9 +105,8 @@ export async function up(
       (flags.format === 'json' ? note : print)(line);
     printSpace(plan);
     pointToUpdate(plan);
-    if (!flags.check) return;
     if (plan.blocked) throw new TaskOrgError('refused', 'up would refuse this plan');
-    return expectDeployable(plan, leavesData);
+    return await checkForUp(flags, () => expectDeployable(plan, leavesData));
   }
   // A refusal should come before minutes of building and uploading.
   const plan = await preview().catch(async (error: unknown) => {

@@ -9,8 +9,11 @@ import { type Replica, replicasOf } from './replicas.ts';
 
 const WAIT_POLL_MS = 200;
 
-/** A replica that is restarted or moved has not ended. */
-const hasEnded = ({ state }: Replica): boolean => ['finished', 'failed', 'stopped'].includes(state);
+/** As in Docker, an exit counts even if the restart policy starts the container again. A replica that moves has not ended. */
+function hasEnded({ state, restarts, exitCode }: Replica, first: Replica | undefined): boolean {
+  if (['finished', 'failed', 'stopped'].includes(state)) return true;
+  return exitCode !== null && (state === 'backoff' || restarts > (first?.restarts ?? restarts));
+}
 
 export function waitCommand(compose: Command): void {
   const command = compose
@@ -20,9 +23,14 @@ export function waitCommand(compose: Command): void {
   clientAction(command, async (client, names: string[], flags: { downProject?: boolean }) => {
     const options = await loadOptions(compose);
     const ended = new Map<string, number | null>();
+    let before: readonly Replica[] | undefined;
     for (const poll = new Poll(WAIT_POLL_MS); ; await poll.pause()) {
       const replicas = replicasOf(await fetchServices(client, findProjectName(options), names));
-      for (const { name, exitCode } of replicas.filter((one) => hasEnded(one) && !ended.has(one.name))) {
+      before ??= replicas;
+      for (const replica of replicas) {
+        const { name, exitCode } = replica;
+        const first = before.find((one) => one.name === name);
+        if (ended.has(name) || !hasEnded(replica, first)) continue;
         ended.set(name, exitCode);
         if (exitCode !== null) print(`container "${name}" exited with status code ${exitCode}`);
       }

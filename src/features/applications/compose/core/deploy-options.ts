@@ -1,3 +1,4 @@
+import { inheritPins } from '#core/state/apply-image-pins.ts';
 import { membersOf } from '#core/state/groups.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -34,9 +35,13 @@ export function keepDeployed(
   });
 }
 
-/** Those that do not run now. The owner of a group starts if a member is to go on running. */
+/** Those that do not run now, or whose containers are replaced. The owner of a group starts if a member is to go on running. */
 export function notToStart(state: ClusterState, specs: readonly TaskSpec[]): string[] {
-  const running = specs.filter(({ name }) => isActive(taskNamed(state, name)));
+  const goesOn = (spec: TaskSpec): boolean => {
+    const task = taskNamed(state, spec.name);
+    return task !== undefined && isActive(task) && sameReplicas(task.spec, inheritPins(task.spec, spec));
+  };
+  const running = specs.filter(goesOn);
   return specs
     .filter((spec) => !running.some(({ name, group }) => name === spec.name || group === spec.name))
     .map(({ name }) => name);

@@ -43,7 +43,7 @@ export function findVolumeSource(
   const holder = whole?.spec ?? (isSame && holders.length <= 1 && !(task && runs(task)) ? proposed : undefined);
   if (holder === undefined || !volumes.every((one) => holdsVolume(holder, one)) || task?.spec.group !== undefined)
     throw new TaskOrgError('refused', `no deployed task has all the volumes that ${spec.service} mounts`, {
-      hint: `task-org compose up --no-start ${spec.service} brings them together; that restarts the services that use them`,
+      hint: `task-org compose up --no-start ${spec.service} brings them together; that stops the services that use them`,
     });
   checkHolder(task === undefined || whole === undefined ? holder : ownSpec(state, task), task);
   const fresh = isSame ? withSeedsOf(holder, proposed) : holder;

@@ -13,9 +13,9 @@ import {
   IN_PLACE_VERSION,
 } from '#core/state/replicated-volumes.ts';
 import { OK, refused } from '#core/state/results.ts';
-import { awaitFirstBackups, openTrash, TRASH_VERSION } from '#core/state/trash.ts';
+import { awaitFirstBackups, openTrash, TRASH_VERSION, TRASHED_PARTS_VERSION } from '#core/state/trash.ts';
 import type { ApplyHook, Change, ClusterState } from '#core/state/types.ts';
-import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
+import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { LIMITS } from '#model/limits.ts';
 import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
@@ -89,6 +89,23 @@ export const removeStack = defineCommand({
     else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });
     const deleted = change.trash ? `, with ${data ? '' : 'some of '}its data, to the trash` : ', with its data';
     addEvent(change, 'stack.removed', name, `stack ${name} removed${data || change.trash ? deleted : ''}`);
+    return OK;
+  },
+});
+
+/** Moves data that a removed service has left to the trash, while the rest of its stack stays. */
+export const removeServiceData = defineCommand({
+  name: 'stack.remove-data',
+  since: TRASHED_PARTS_VERSION,
+  schema: Closed({ task: StackName, sets: Type.Array(DeletedSet, { minItems: 1, maxItems: LIMITS.replicasPerTask }) }),
+  apply: (change, { task, sets }) => {
+    const { state } = change;
+    if (sets.some(({ set }) => partsOfDataSet(set).taskName !== task))
+      return refused('refused', `not all data sets belong to ${task}`);
+    if (state.taskNames.has(task) || sets.some((one) => isOutdated(state, one)))
+      return refused('stale', `the data of ${task} has changed meanwhile; try again`);
+    openTrash(change, { kind: 'task', name: task, isPartial: true }, []);
+    for (const one of sets) deleteSet(change, one);
     return OK;
   },
 });

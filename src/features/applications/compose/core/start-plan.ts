@@ -56,7 +56,11 @@ export function planStart(
           restarted.add(other);
   const started = new Set([...chosen, ...restarted]);
   for (const task of started)
-    for (const other of all) if (other.desired === 'stopped' && needs(task, other)) started.add(other);
+    for (const other of all) {
+      // As in Docker, `restart` leaves stopped dependencies alone.
+      const isNeeded = verb === 'start' ? needs(task, other) : task.spec.group === other.spec.name;
+      if (other.desired === 'stopped' && isNeeded) started.add(other);
+    }
 
   const starting = [...started].filter((task) => restarted.has(task) || task.desired === 'stopped');
   const mounted = starting.flatMap((task) => bindsOf(all, task));

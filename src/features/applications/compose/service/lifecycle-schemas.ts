@@ -47,7 +47,15 @@ export type NamedData = Static<typeof NamedData>;
 
 const unprotected = Flag('also delete volumes without backups, for good');
 
-export const DownRequest = Closed({ ...NamedData.properties, timeout, unprotected });
+export const DownRequest = Closed({
+  ...NamedData.properties,
+  services: Type.Optional(
+    Type.Array(Str(128), { maxItems: 1000, description: 'remove only these; volumes that others use stay' }),
+  ),
+  timeout,
+  unprotected,
+});
+export type DownRequest = Static<typeof DownRequest>;
 
 export const StackRemoval = Type.Object({
   ...StackChange.properties,

@@ -61,13 +61,15 @@ interface Removal extends NamedData {
   readonly unsaved: readonly string[];
   /** Also those that are down. */
   readonly services: readonly ServiceData[];
+  /** The stack's present tasks stay, and so does their data. */
+  readonly isPartial?: boolean;
 }
 
 /** The stack's tasks have stopped. Records nothing. */
 export async function selectNamedData(
   state: ClusterState,
   transfers: Pick<VolumeTransfers, 'partsIn' | 'stageSelection'>,
-  { stack, unsaved, services, ...named }: Removal,
+  { stack, unsaved, services, isPartial = false, ...named }: Removal,
 ): Promise<Selection | 'all'> {
   const volumesOf = (some: readonly ServiceData[]): string[] =>
     some.flatMap(({ mounts }) => mounts.map(({ volume }) => volume)).filter((volume) => !isHostPath(volume));
@@ -79,6 +81,7 @@ export async function selectNamedData(
   for (const set of setsOf(state, stack)) {
     const { taskName } = partsOfDataSet(set);
     const spec = taskNamed(state, taskName)?.spec;
+    if (isPartial && spec !== undefined) continue;
     const backup = newestBackup(state.dataSets.get(set));
     const signal = AbortSignal.timeout(READ_INDEX_MS);
     const stored = await transfers.partsIn(backup, signal).catch((error: unknown) => {
@@ -120,5 +123,5 @@ export async function selectNamedData(
           (error: unknown) => notDeleted(toTaskOrgError(error).message),
         );
   }
-  return kept.length === 0 ? 'all' : { deleted, kept: [...new Set(kept)], warnings };
+  return kept.length === 0 && !isPartial ? 'all' : { deleted, kept: [...new Set(kept)], warnings };
 }

@@ -21,7 +21,7 @@ export type PartsOf = (task: string, signal: AbortSignal) => Promise<readonly st
 export async function removeServices(
   api: ApiContext,
   name: string,
-  request: RemoveRequest,
+  request: RemoveRequest & { readonly timeout?: number | undefined },
   partsOf: PartsOf,
 ): Promise<StackRemoval> {
   const { all, chosen } = chooseServices(api, name, request.services);
@@ -30,7 +30,7 @@ export async function removeServices(
   const others = [...api.driver.peer.state().tasks.values()].filter((task) => !services.includes(task));
   const owners = all.filter((task) => isHolder(all, task) && !others.some(({ spec }) => spec.group === task.spec.name));
   const removed = [...services, ...owners];
-  await stopInWaves(api, stopWaves(removed));
+  await stopInWaves(api, stopWaves(removed), request.timeout);
   const warnings: string[] = [];
   for (const task of removed) warnings.push(...(await stopInOrder(api, { ...task, desired: 'stopped' }, true)));
   const meta = metaOf(api);
@@ -49,7 +49,12 @@ export async function removeServices(
   const remove = removed.map(({ spec }) => spec.name);
   for (const command of deploymentCommands(meta, { name, id, source, specs: [], remove }))
     await commitAndApply(api, `stack ${name}`, command);
-  return { tasks: services.map(({ spec }) => spec.name), warnings, ...(trash.length > 0 && { trash }) };
+  return {
+    tasks: services.map(({ spec }) => spec.name),
+    warnings,
+    ...(trash.length > 0 && { trash }),
+    ...(shares.includes('some') && { isIncomplete: true }),
+  };
 }
 
 /** Whether its data is in anonymous volumes only. Its backups may also hold volumes that it no longer mounts. */

@@ -18,7 +18,7 @@ import { filesRoutes } from './files-routes.ts';
 import { DownRequest, StackRemoval, timeout } from './lifecycle-schemas.ts';
 import { findStack } from './lifecycle.ts';
 import { authorOf } from './stored-files.ts';
-import { takeDown, takeDownWithData } from './take-down.ts';
+import { takeDown, takeDownServices, takeDownWithData } from './take-down.ts';
 import { viewStack } from './views.ts';
 
 export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
@@ -46,7 +46,10 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       params,
       body: DownRequest,
     }),
-    ({ params: { name }, body }) => takeDownWithData(api, volumes, name, { ...body, named: body }),
+    ({ params: { name }, body }) =>
+      body.services === undefined
+        ? takeDownWithData(api, volumes, name, { ...body, named: body })
+        : takeDownServices(api, volumes, name, body),
   );
 }
 

@@ -1,22 +1,24 @@
 import { adoptionPhase } from '#core/state/adoptions.ts';
-import { trashContents } from '#core/state/trash.ts';
+import { TRASHED_PARTS_VERSION, trashContents } from '#core/state/trash.ts';
+import { partsOfDataSet } from '#model/backups.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
 import { isCopy } from '#model/task-copy.ts';
-import { type ApiContext, proposeCommand, untilApplied } from '#services/api/context.ts';
+import { type ApiContext, expectVersion, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
 import { stopInOrder } from '#services/api/stop-task.ts';
 import { seedPrefix } from '#features/data/project-volumes/document.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { removeStack } from '../core/removal.ts';
-import { stopWaves } from '../core/start-plan.ts';
+import { removeServiceData, removeStack } from '../core/removal.ts';
+import { isHolder, stopWaves } from '../core/start-plan.ts';
 import { stackTasks } from '../model.ts';
 import { joinerWarnings } from './joined-container.ts';
 import { expectOrders, orderStop } from './lifecycle.ts';
-import type { NamedData, StackRemoval } from './lifecycle-schemas.ts';
+import type { DownRequest, NamedData, StackRemoval } from './lifecycle-schemas.ts';
 import { type Selection, selectNamedData } from './named-data.ts';
+import { removeServices } from './remove-services.ts';
 import { servicesOf, unprotectedVolumes } from './stack-data.ts';
 
 /** Chooses the data to delete once the tasks have stopped. `unsaved` are the tasks whose last writes may be in no backup. */
@@ -98,7 +100,66 @@ export async function takeDownWithData(
   const local = unprotectedVolumes(api, stack).filter(({ volume }) => named?.volumes.includes(volume) ?? true);
   const select: SelectData | undefined =
     named && ((unsaved) => selectNamedData(api.driver.peer.state(), volumes, { ...named, stack, unsaved, services }));
-  const removal = await takeDown(api, stack, select ?? true, timeout);
+  return await deleteUnprotected(volumes, await takeDown(api, stack, select ?? true, timeout), local, unprotected);
+}
+
+/** `down -v` of some services. As in Docker, a volume stays while another service uses it. */
+export async function takeDownServices(
+  api: ApiContext,
+  volumes: VolumeTransfers,
+  stack: string,
+  { services: chosen = [], timeout, unprotected, ...wanted }: DownRequest,
+): Promise<StackRemoval> {
+  const { state } = api.driver.peer;
+  expectVersion(api, TRASHED_PARTS_VERSION, 'down -v of only some services');
+  const services = servicesOf(api, stack);
+  const withoutBackups = unprotectedVolumes(api, stack);
+  const before = stackTasks(state(), stack).map(({ spec }) => spec.name);
+  const request = { services: chosen, stop: true, timeout };
+  const removal: StackRemoval =
+    chosen.length > 0 ? await removeServices(api, stack, request, async () => []) : { tasks: [] };
+
+  const remaining = stackTasks(state(), stack);
+  const volumesOf = (tasks: readonly TaskRecord[]): string[] =>
+    tasks.flatMap(({ spec }) => spec.volumes.map(({ name }) => name));
+  const inUse = volumesOf(remaining.filter((task) => !isHolder(remaining, task)));
+  const unused = wanted.volumes.filter((volume) => !inUse.includes(volume));
+  const grouped = unused.filter((volume) => volumesOf(remaining).includes(volume));
+  const named = { tasks: wanted.tasks, volumes: unused.filter((volume) => !grouped.includes(volume)) };
+  // The removal warns if last writes may be in no backup.
+  const unsaved = removal.warnings?.length ? before : [];
+  const selection = await selectNamedData(state(), volumes, { ...named, stack, unsaved, services, isPartial: true });
+  const { deleted = [], warnings = [] } = selection === 'all' ? {} : selection;
+  const trash: TrashRef[] = [];
+  for (const [task, sets] of Map.groupBy(deleted, ({ set }) => partsOfDataSet(set).taskName)) {
+    const { index } = await proposeCommand(api, `data of ${task}`, removeServiceData, { task, sets });
+    await untilApplied(api, index);
+    const entry = trashRefAt(api, index);
+    if (entry) trash.push(entry);
+  }
+  const problems = [
+    ...warnings,
+    ...grouped.map(
+      (volume) => `${volume} is not deleted, because it is stored together with the volumes of a service that stays`,
+    ),
+  ];
+  const result = {
+    ...removal,
+    trash,
+    warnings: [...(removal.warnings ?? []), ...problems],
+    ...(problems.length > 0 && { isIncomplete: true }),
+  };
+  const local = withoutBackups.filter(({ volume }) => named.volumes.includes(volume));
+  return await deleteUnprotected(volumes, result, local, unprotected);
+}
+
+/** Deletes volumes without backups if `unprotected` allows it, and adds those that may remain to `removal`. */
+async function deleteUnprotected(
+  volumes: VolumeTransfers,
+  removal: StackRemoval,
+  local: ReturnType<typeof unprotectedVolumes>,
+  unprotected: boolean | undefined,
+): Promise<StackRemoval> {
   if (local.length === 0) return removal;
   const machines = unprotected ? await volumes.deleteLocal(local) : ['the machines that ran it'];
   if (machines.length === 0) return removal;
