@@ -90,7 +90,7 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
     const input = JSON.stringify({ name: 'player', services: { web } });
     const up = (...flags: string[]) => taskOrg(2, ['compose', '-f', '-', 'up', '-d', ...flags], { input });
     const [plan, refusal] = [await up('--dry-run'), await up()];
-    expect([plan.code, refusal.code]).toEqual([0, 1]);
+    expect([plan.code, refusal.code]).toEqual([1, 1]);
     const [, message, words] = /Error: (.* task-org (allow .*))/.exec(refusal.text) ?? [];
     expect(plan.text).toContain(`up would refuse this plan: ${message}`);
     await shell(2, `${process.execPath} ${dirname(peerProgram())}/task-org.js ${words}`);

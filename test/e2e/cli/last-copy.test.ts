@@ -124,21 +124,23 @@ describe('in another folder with the name of a stack', () => {
 
   it('commands leave the services alone that the file does not name', async () => {
     const all = await Promise.all(
-      ['stop', 'kill', 'restart', 'rm -sf', 'down', 'down -v'].map((words) => photos.compose('trial/photos', words)),
+      ['stop', 'kill', 'rm -sf', 'down', 'down -v'].map((words) => photos.compose('trial/photos', words)),
     );
     for (const ran of all) expect(ran).toMatchObject({ code: 0, stderr: expect.stringMatching(OTHER) });
     const named = await Promise.all(
-      ['stop app', 'scale app=1', 'down app'].map((words) => photos.compose('trial/photos', words)),
+      ['restart', 'stop app', 'scale app=1', 'down app'].map((words) => photos.compose('trial/photos', words)),
     );
     for (const ran of named) expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(OTHER) });
     expect(await wanted()).toEqual(['app running', 'worker running']);
   });
 
-  it('-p alone means the whole stack, and so does a file that has dropped one of its services', async () => {
+  it('-p alone means the whole stack, and a file does not start a service that it has dropped', async () => {
     await photos.compose('trial/photos', '-p photos stop');
     expect(await wanted()).toEqual(['app stopped', 'worker stopped']);
     photos.write('part/photos', file('gallery:1', 'app'));
     await photos.compose('part/photos', 'start');
+    expect(await wanted()).toEqual(['app running', 'worker stopped']);
+    await photos.compose('part/photos', '-p photos start');
     expect(await wanted()).toEqual(['app running', 'worker running']);
   });
 

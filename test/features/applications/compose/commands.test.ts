@@ -1,5 +1,6 @@
-import { expect, it, vi } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { dockerBuildFlags } from '#features/applications/compose/cli/build-command.ts';
+import { printTemplate } from '#features/applications/compose/cli/format.ts';
 import { selectRows } from '#features/applications/compose/cli/listings.ts';
 import { formatLine, wantsColor } from '#features/applications/compose/cli/log-lines.ts';
 import { LOG_TIMES, timeFilter } from '#terminal/log-window.ts';
@@ -74,4 +75,21 @@ it('takes a build argument without a value from the variables', () => {
 
 it('prints sizes with three digits', () => {
   expect([0, 999, 4_261_550, 999_999].map(decimalSize)).toEqual(['0B', '999B', '4.26MB', '1MB']);
+});
+
+it('lists only replicas with a process for a script, and the others in the table too', () => {
+  const rows = ['running', 'failed', 'backoff', 'pending', 'lost'].map((state) => ({ state }));
+  for (const flags of [{ quiet: true }, { services: true }, { format: 'json' }, { format: '{{.Name}}' }])
+    expect(selectRows(rows, { status: [], ...flags })).toEqual([{ state: 'running' }, { state: 'backoff' }]);
+  expect(selectRows(rows, { status: [], format: 'table' })).toEqual(rows);
+});
+
+it('fills fields into a template, and refuses what it cannot fill in, also without rows', () => {
+  const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+  onTestFinished(() => write.mockRestore());
+  const titles = { Name: 'NAME', Code: 'CODE' };
+  printTemplate('{{.Name}}\\t{{ json .Name }} {{json .}}', titles, [{ Name: '$& {{.Code}}', Code: 3 }]);
+  expect(write.mock.calls).toEqual([['$& {{.Code}}\t"$& {{.Code}}" {"Name":"$& {{.Code}}","Code":3}\n']]);
+  for (const template of ['xml', '{{.Labels}}', '{{.constructor}}', '{{.}}', '{{if .Name}}x{{end}}', '{{.Name}} {{'])
+    expect(() => printTemplate(template, titles, []), template).toThrow('expected table, json');
 });

@@ -32,13 +32,15 @@ export async function namedData(
 ): Promise<NamedData | undefined> {
   const enabled = projectInFolder(options);
   if (enabled === undefined) return undefined;
-  const isChosen = (service: string): boolean => chosen?.includes(service) ?? enabled.services.has(service);
   // Which task holds a volume can depend on the services of other profiles.
   for (const profiles of [['*'], options.profiles]) {
     const loaded = unlessInvalid(() => loadProject({ ...options, profiles }));
     if (loaded === undefined) continue;
     const adoption = await fetchAdoption(client, loaded.name);
     const project = await withStoredVolumes(client, withChoices(loaded, adoption?.choices));
+    const isUnderDocker = adoption !== undefined && adoption.phase !== 'adopted';
+    const isChosen = (service: string): boolean =>
+      chosen?.includes(service) ?? (isUnderDocker || enabled.services.has(service));
     const named = unlessInvalid(() => {
       const services = serviceMounts(project);
       const { holdings, owners } = planMounts(project, services);
@@ -53,7 +55,6 @@ export async function namedData(
         ...own.map(({ taskName }) => taskName),
         ...owners.flatMap(({ name }) => name ?? []).filter((name) => own.length === services.length || isUsed(name)),
       ];
-      const isUnderDocker = adoption !== undefined && adoption.phase !== 'adopted';
       const deleted = holdings.filter(
         (one) => used.includes(one.volume) && (isUnderDocker || keptName(one) === undefined),
       );

@@ -1,6 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
-import { TaskOrgError } from '#model/errors.ts';
 import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
@@ -18,7 +17,7 @@ import { type DownFlags, downServices, downUnlessWhole } from './down-services.t
 import { confirmDeletion, namedData } from './down-volumes.ts';
 import { withStoredVolumes } from './identity.ts';
 import { confirmOtherFile, describeOtherFile, projectInFolder, wholeStackHint } from './other-file.ts';
-import { isCopyStack, stackRoute, unlessInvalid } from './project.ts';
+import { fetchAllServices, isCopyStack, stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
 
 export async function down(
@@ -37,7 +36,12 @@ export async function down(
   }
   const project = projectInFolder(options);
   const problem = project && !removeOrphans && (await describeOtherFile(client, project));
-  if (problem) throw new TaskOrgError('refused', `nothing is removed: ${problem}`, { hint: wholeStackHint(name) });
+  if (problem) {
+    // Without a service of the same name, the file's project is down already.
+    if ((await fetchAllServices(client, name)).some(({ service }) => project.services.has(service)))
+      process.exitCode = 1;
+    return printWarnings([`nothing is removed: ${problem}; ${wholeStackHint(name)}`]);
+  }
   const isOther = removeOrphans === true && (await confirmOtherFile(client, project, { yes: yes === true }));
   if (project && !isOther && (await downUnlessWhole(client, options, project, flags))) return;
   // Its binds and anonymous volumes may have the same names as those of the stack.
