@@ -14,7 +14,7 @@ const POLL_MS = 50;
 /** Copying ahead that is done by then is nothing to speak of. */
 const QUIET_MS = 2_000;
 /** How long to look for a target before the move is cancelled: another move may be holding the capacity for a moment. */
-const PLACING_MS = 3_000;
+export const PLACING_MS = 3_000;
 /** Longest silence while a move is under way. */
 const PROGRESS_MS = 10_000;
 
@@ -165,7 +165,7 @@ const hasEnded = ({ state, exitCode }: SlotView): boolean =>
   state === 'finished' || (state === 'failed' && exitCode !== null);
 
 /** Undefined unless the master has failed to place the slot, or the owner of its group. */
-async function whyItWaits(client: ApiClient, task: TaskDetail, slot: number) {
+export async function whyItWaits(client: ApiClient, task: TaskDetail, slot: number) {
   const group = groupOf(task);
   const { name, waiting } = group === undefined ? task : await client.get<TaskDetail>(taskPath(group));
   if (waiting === null || !waiting.slots.includes(group === undefined ? slot : 0)) return undefined;

@@ -179,7 +179,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:sshd'))('joining', { timeout: 480_
 
     const master = Number((await cluster(1)).masterName?.at(-1));
     await sh(master, `${user} task-org node leave --yes`);
-    await eventually(() => sh(master, `${user} task-org service status`)).toContain('stopped');
+    await eventually(() => sh(master, `! ${user} task-org service status`)).toContain('stopped');
     await sh(master, `${user} task-org service start`);
     await formed();
     expect((await cluster(1)).peers).toHaveLength(3);

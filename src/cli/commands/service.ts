@@ -124,6 +124,7 @@ export function serviceCommands(program: Command): void {
   );
   status.action(async ({ format }: { format: string }) => {
     const found = await serviceStatus(namedDataDir(status) ?? serviceDataDir());
+    if (!found.running) process.exitCode = 1;
     if (format === 'json') return print(JSON.stringify(found));
     print(`service   ${found.installed ? `${found.program} (manager: ${found.manager})` : 'not installed'}`);
     print(`peer      ${found.running ? 'running' : 'stopped'} in ${found.dataDir}`);

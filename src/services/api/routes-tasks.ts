@@ -89,7 +89,8 @@ const waits = (ctx: ApiContext, task: TaskRecord): boolean =>
       state.kind === 'pending' ||
       state.kind === 'closed' ||
       'move' in state ||
-      (state.kind === 'assigned' && !isThere(ctx.driver.peer)(state.node)),
+      (state.kind === 'assigned' && !isThere(ctx.driver.peer)(state.node)) ||
+      (state.kind === 'assigned' && ctx.driver.peer.state().peers.get(state.node)?.availability === 'drain'),
   );
 
 export function taskRoutes(app: Routes, ctx: ApiContext): void {

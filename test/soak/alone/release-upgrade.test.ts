@@ -176,7 +176,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
       await lab.kill(3);
       const { code, stdout } = await upgrade(dirOf('1.3.0'));
       expect(stdout).toMatch(/node1 +upgraded.*\nnode2 +skipped +it has opted out.*\nnode3 +waiting +it is off/);
-      expect(code).toBe(0);
+      expect(code).toBe(1);
       await powerOn(3);
       await expect.poll(() => states(), WAIT).toEqual(['upgraded', 'skipped', 'upgraded']);
       await expectInstalled('1.3.0', [1, 3]);

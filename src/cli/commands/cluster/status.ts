@@ -28,6 +28,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
   command.addHelpText('after', examples('task-org cluster status', 'task-org cluster status --format json'));
   clientAction(command, async (client, options: { format?: string }) => {
     const c = await client.get<ClusterView>('/v1/cluster');
+    if (!c.quorum.ok || c.conflicts.length > 0 || c.unaccounted.length > 0) process.exitCode = 1;
     if (options.format === 'json') return print(JSON.stringify(c));
     const alive = c.peers.filter((p) => p.status === 'alive').length;
     print(`cluster   ${c.clusterId}${c.name ? ` (${c.name})` : ''}, epoch ${c.epoch}`);

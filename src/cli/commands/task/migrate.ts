@@ -5,7 +5,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { NodeView, TaskView } from '#services/api/schemas.ts';
 import { clientAction, examples, whole } from '#terminal/command.ts';
 import { MOVE_TIMEOUT_S, type MoveOptions, move, moveAll, nameOf, runningReplicas } from '#terminal/move.ts';
-import { type Listing, note, print } from '#terminal/output.ts';
+import { type Listing, print } from '#terminal/output.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 
 interface Options extends MoveOptions {
@@ -75,6 +75,6 @@ async function migrateAll(
     if (nodeId === target) print(`${nameOf(task, slot)}: runs on ${node} already`);
   const elsewhere = running.filter(({ nodeId }) => nodeId !== target);
   const failed = await moveAll(client, elsewhere, options);
-  if (running.length === 0) note(`nothing of ${what} runs now`);
+  if (running.length === 0) throw new TaskOrgError('refused', `nothing of ${what} that could move runs now`);
   if (failed > 0) throw new TaskOrgError('refused', `${failed} of ${running.length} replicas of ${what} did not move`);
 }

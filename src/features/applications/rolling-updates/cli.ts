@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { escapeLine } from '#model/terminal-text.ts';
+import type { TaskView } from '#services/api/schemas.ts';
 import { clientAction, examples, listOptions, whole } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '#terminal/output.ts';
@@ -101,6 +102,8 @@ export function rollbackCommand(program: Command): void {
     if (withData) note('newer data is kept as a branch: see task-org volume branches');
     if (items !== undefined) noteUndo({ items, ...rest });
     const hasData = withData && !detach && (await awaitData(client, items ?? []));
+    if (withData && !detach && !hasData && (await client.get<TaskView>(pathOf(task))).desired === 'running')
+      process.exitCode = 1;
     const data = hasData || (withData && detach) ? ', with its data' : '';
     print(`${task} ${detach ? 'is rolling' : 'rolled'} back to revision ${revision}${data}`);
   });

@@ -84,9 +84,10 @@ function report({ credentials }: RotationView, isDryRun: boolean, keyFile: strin
 /** Replaces what needs no step of the owner's, and lists the rest. The removal stands if that fails. */
 export async function rotateAfterRemoval(client: ApiClient): Promise<void> {
   const view = await client.json<DataRotationView>('POST', '/v1/cluster/keys/rotate-data').catch(toTaskOrgError);
-  if (view instanceof TaskOrgError)
-    printWarnings([`the data key and the join tokens were not replaced: ${view.message}`]);
-  else if (view.isReplaced) note('New backups and secrets get a new data key, and unused join tokens are revoked.');
+  if (view instanceof TaskOrgError) {
+    note(`Error: the data key and the join tokens were not replaced: ${view.message}`);
+    process.exitCode = 1;
+  } else if (view.isReplaced) note('New backups and secrets get a new data key, and unused join tokens are revoked.');
   else note('Unused join tokens are revoked. The data key stays, because few rotations are left.');
   const { credentials = [] } =
     view instanceof TaskOrgError

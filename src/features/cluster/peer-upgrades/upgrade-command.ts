@@ -124,5 +124,6 @@ export async function upgradeCommand(
   note(`the upgrade to ${release} is ${state}`);
   if (names('skipped').length > 0) printWarnings([`not upgraded: ${names('skipped').join(', ')}`]);
   const isStuck = items.some((one) => one.state === 'restarting' && one.presence === 'offline');
-  if (state === 'stopped' || isStuck || (state === 'cancelled' && source !== undefined)) process.exitCode = 1;
+  const isIncomplete = state === 'cancelled' || items.some((one) => one.state !== 'upgraded');
+  if (state === 'stopped' || isStuck || (isIncomplete && source !== undefined)) process.exitCode = 1;
 }

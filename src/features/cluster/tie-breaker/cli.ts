@@ -81,6 +81,7 @@ export function tieBreakerCommands(cluster: Command): void {
     .addHelpText('after', examples('task-org cluster tie-breaker status'));
   clientAction(status, async (client, { format }: { format?: string }) => {
     const view = await client.get<TieBreakerView>(PATH);
+    if (view.state !== 'ready' && view.state !== 'unused') process.exitCode = 1;
     return format === 'json' ? print(JSON.stringify(view)) : printView(view);
   });
 

@@ -8,7 +8,7 @@ import { wholeSeconds } from '#terminal/time-options.ts';
 import { readSecret } from '#terminal/typed-input.ts';
 import { POLL } from '../model.ts';
 import { finds } from '../patterns.ts';
-import type { GitView, RepositoryChange, RepositoryView } from '../schemas.ts';
+import type { GitView, LinkView, RepositoryChange, RepositoryView } from '../schemas.ts';
 import { type EnvironmentOptions, environmentFrom, environmentOptions, repeated } from './environment-options.ts';
 import { offerGrants, printGrants } from './grants.ts';
 import { checkKeyUse, readCertificates, readFlagFile } from './key-files.ts';
@@ -35,6 +35,9 @@ interface SettingOptions extends PolicyOptions, EnvironmentOptions {
 const routeOf = (name: string): string => `/v1/git/repositories/${encodeURIComponent(name)}`;
 
 const GRANT_HELP = "let commits keep the linked stacks' present access, as git grant --yes does";
+
+/** States in which a stack lacks git's files although nothing has failed. One that is `down` was meant to stay so. */
+const NOT_DEPLOYED: readonly LinkView['state'][] = ['held', 'waiting'];
 
 const COLUMNS: Column<RepositoryView>[] = [
   { title: 'NAME', value: ({ name }) => name },
@@ -252,7 +255,7 @@ export function repositoryCommands(group: Command): void {
     const view = await settle(client, only(names)(before).repositories, options, !options.detach);
     printStacks(view, options);
     if (options.format === 'json') view.repositories.forEach(printRepositoryProblems);
-    if (hasFailed(view)) process.exitCode = 1;
-    else expectMatches(view);
+    if (!hasFailed(view)) expectMatches(view);
+    if (hasFailed(view) || view.items.some(({ state }) => NOT_DEPLOYED.includes(state))) process.exitCode = 1;
   });
 }

@@ -78,9 +78,14 @@ export function verifyCommand(offsite: Command): void {
     const name = await chooseTarget(client, given);
     const sample = options.all ? 'all' : options.sample;
     const body = sample === undefined ? {} : { sample };
-    const check = (await run(client, name, { kind: 'verify', body }, options))?.result.check;
+    const ended = await run(client, name, { kind: 'verify', body }, options);
+    const check = ended?.result.check;
     if (check === undefined) return;
     const { readBytes, problems } = check;
+    if (readBytes === 0 && problems.length === 0 && ended?.target.snapshot === undefined)
+      throw new TaskOrgError('not_found', `${name} has no snapshot of this cluster to verify`, {
+        hint: `task-org offsite now ${name}`,
+      });
     report(options, check, `${name}: ${bytes(readBytes)} read, ${problems.length > 0 ? 'DAMAGED' : 'no damage found'}`);
     const hint = check.isNewestIntact
       ? `the newest snapshot is intact; remove the damaged ones with task-org offsite forget ${name} SNAPSHOT`

@@ -85,6 +85,7 @@ async function reportSize(client: ApiClient, { id, name, replication }: ConvertV
     for (const { slot, size, error } of sizes)
       if (size >= wanted) print(`${name}.${slot}: its size is ${bytes(size)}`);
       else printWarnings([`${name}.${slot}: ${error || 'it has not grown yet; see task-org volume ls'}`]);
+    if (sizes.some(({ size }) => size < wanted)) process.exitCode = 1;
     return;
   }
 }

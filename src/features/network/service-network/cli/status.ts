@@ -12,6 +12,7 @@ export function statusCommand(network: Command): void {
   command.addHelpText('after', examples('task-org network status'));
   clientAction(command, async (client, { format }: { format?: string }) => {
     const [status, paths] = await Promise.all([client.get<NetworkStatus>('/v1/network'), fetchPaths(client)]);
+    if (status.machines.some(({ problems }) => problems.length > 0)) process.exitCode = 1;
     if (format === 'json') return print(JSON.stringify({ ...status, paths }));
     printNetworkSummary(status);
     print(`domain    ${status.domain}\n`);

@@ -4,7 +4,7 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { note } from '#terminal/output.ts';
-import { backUpStack, printBackup } from './stack.ts';
+import { backUpStack, expectCopies, printBackup } from './stack.ts';
 
 export function nowCommand(backup: Command): void {
   const command = backup
@@ -37,9 +37,14 @@ async function requestBackup(client: ApiClient, task: string, memory: boolean): 
 }
 
 export async function backUpNow(client: ApiClient, tasks: readonly string[], memory: boolean): Promise<void> {
+  const taken: BackupView[] = [];
   for (const task of tasks) {
     const { items, warnings = [] } = await requestBackup(client, task, memory);
     for (const b of items) printBackup(b);
+    // Each says that a backup will expire, although it was asked to stay.
     for (const warning of warnings) note(`warning: ${warning}`);
+    if (warnings.length > 0) process.exitCode = 1;
+    taken.push(...items);
   }
+  await expectCopies(client, taken);
 }

@@ -3,7 +3,8 @@ import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import type { BackupView, ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { bytes, note, print, shortId } from '#terminal/output.ts';
+import type { NodeView } from '#services/api/schemas.ts';
+import { bytes, type Listing, note, print, shortId } from '#terminal/output.ts';
 import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
 import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
@@ -14,11 +15,21 @@ import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 
 const route = (stack: string, action: string): string => `/v1/stacks/${encodeURIComponent(stack)}/${action}`;
 
-/** Prints a backup that has just been taken, and warns if it should be on another machine and is on none. */
-export function printBackup({ set, id, files, sizeBytes, source, holders, copies, copiesWanted }: BackupView): void {
+export function printBackup({ set, id, files, sizeBytes, holders }: BackupView): void {
   print(`${set} ${shortId(id)}, ${files} files, ${bytes(sizeBytes)}, on ${holders.join(', ')}`);
-  if (copiesWanted > 0 && copies === 0)
-    note(`warning: so far only ${source} has this backup of ${set}; task-org backup ls shows when it has been copied`);
+}
+
+/** Throws refused if a new backup should be on another machine and is on none, unless the cluster has only one that holds data. */
+export async function expectCopies(client: ApiClient, backups: readonly BackupView[]): Promise<void> {
+  const alone = backups.filter(({ copies, copiesWanted }) => copiesWanted > 0 && copies === 0);
+  if (alone.length === 0) return;
+  const { items } = await client.get<Listing<NodeView>>('/v1/nodes');
+  const places = alone.map(({ set, source }) => `only ${source} has this backup of ${set}`).join('; ');
+  if (items.filter(({ role }) => role !== 'witness').length === 1)
+    return note(`${places}, because the cluster has no other machine`);
+  throw new TaskOrgError('refused', `so far ${places}`, {
+    hint: 'it is kept, and copied once another machine can take it; task-org status says what is in the way',
+  });
 }
 
 export async function backUpStack(client: ApiClient, stack: string): Promise<void> {
@@ -32,6 +43,7 @@ export async function backUpStack(client: ApiClient, stack: string): Promise<voi
         'for one instant, try again, or stop the stack first',
     );
   note(`back to them: ${restoreCommandLine(`--stack ${stack}`, ...items.map(({ id }) => id))}`);
+  await expectCopies(client, items);
 }
 
 /** A backup for each data set: the one among `ids` that is its own, else that of `instant`, else the last one up to `atMs`, else the newest. */
