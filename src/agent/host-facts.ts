@@ -13,6 +13,9 @@ import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
 import { engineProblemsOf } from './engine-problem.ts';
 import type { HostAccess } from '#model/host-access.ts';
+import { EngineApi } from '#adapters/docker/engine-api.ts';
+import { readEngineDevices } from '#adapters/docker/engine-devices.ts';
+import { MAX_DEVICES } from '#adapters/host/devices.ts';
 import { cpuVariant } from '#adapters/host/cpu-variant.ts';
 import { VARIANTS_SINCE } from '#model/platform.ts';
 import { emulatedPlatforms } from '#adapters/host/emulation.ts';
@@ -25,6 +28,7 @@ import { chooseChecks, startMachineMonitor } from './machine-monitor.ts';
 
 /** Facts are published more often than programs are installed or modules loaded. */
 const REPLICATION_CHECK_MS = 10_000;
+const ENGINE_DEVICES_CHECK_MS = 60_000;
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
 export async function publishHostFacts(deps: {
@@ -63,6 +67,20 @@ export async function publishHostFacts(deps: {
     }
     return replication.isPossible && !isHidden;
   }
+  let engineDevices: readonly string[] = [];
+  let engineDevicesAt = Number.NEGATIVE_INFINITY;
+  function refreshEngineDevices(): void {
+    if (!runtimeDriver.available().includes('docker') || performance.now() - engineDevicesAt < ENGINE_DEVICES_CHECK_MS)
+      return;
+    engineDevicesAt = performance.now();
+    void readEngineDevices(new EngineApi())
+      .then((devices) => {
+        const isChanged = devices.join() !== engineDevices.join();
+        engineDevices = devices;
+        if (isChanged && latest) post(latest);
+      })
+      .catch((error: unknown) => log.debug({ error: String(error) }, "the engine's devices were not read"));
+  }
   const checks = chooseChecks(
     deps.features.flatMap((feature) => feature.checks ?? []),
     settings.checks.disabled,
@@ -92,8 +110,10 @@ export async function publishHostFacts(deps: {
     const hostAccess = isSupported && deps.hostAccess();
     const onlyProcesses = isSupported && !head.canFence && boot?.facts.selfTest.processGroup;
     const [room] = deps.features.flatMap((feature) => feature.room?.() ?? []);
+    refreshEngineDevices();
     const resources = {
       ...head.resources,
+      devices: [...engineDevices, ...head.resources.devices].slice(0, MAX_DEVICES),
       ...(room && { room }),
       ...(onlyProcesses && { canFenceProcesses: true as const }),
       ...(canReplicate() && { canReplicate: true as const }),

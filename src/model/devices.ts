@@ -1,4 +1,5 @@
 import type { FieldIssue } from './errors.ts';
+import type { DeviceRequest } from './task-container.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // An entry of a task's `devices` is a class such as `serial`, or Docker's HOST[:CONTAINER][:PERMISSIONS].
@@ -42,6 +43,28 @@ export const missingDevices = (entries: readonly string[], offered: readonly str
   entries
     .map((entry) => parseDevicePath(entry)?.host ?? entry)
     .filter((device) => !offered.includes(device) && !EVERYWHERE.includes(device));
+
+/** Every engine has `runc`. It lists no containerd shims, which it finds by their names. */
+export const DEFAULT_RUNTIMES = /^(runc|io\.containerd\..*)$/;
+
+/** How a machine offers a runtime of its engine, and the NVIDIA card with that index. */
+export const runtimeDevice = (name: string): string => `runtime:${name}`;
+export const nvidiaDevice = (index: number): string => `nvidia:${index}`;
+
+function requestedDevices({ driver = 'nvidia', count = 0, deviceIds = [] }: DeviceRequest): string[] {
+  if (driver === 'cdi') return deviceIds;
+  if (driver !== 'nvidia') return [];
+  const indexes = deviceIds.filter((id) => /^\d{1,2}$/.test(id)).map(Number);
+  return [nvidiaDevice(Math.max(0, count - 1, ...indexes))];
+}
+
+/** All that a machine must offer to run the task. */
+export function neededDevices({ devices, deviceRequests, containerRuntime = 'runc' }: TaskSpec): readonly string[] {
+  const isDefault = DEFAULT_RUNTIMES.test(containerRuntime);
+  if (isDefault && deviceRequests === undefined) return devices;
+  const runtime = isDefault ? [] : [runtimeDevice(containerRuntime)];
+  return [...devices, ...(deviceRequests ?? []).flatMap(requestedDevices), ...runtime];
+}
 
 /** Null entries were already reported for their shape. */
 export function readDevices(entries: readonly (string | null)[] | undefined, issues: FieldIssue[]): string[] {

@@ -86,12 +86,19 @@ const pathGrant = (path: string, readOnly: boolean): string =>
   path + (readOnly ? ':ro' : /:r[ow]$/.test(path) ? ':rw' : '');
 
 /** A read-only mount does not stop connections to a socket, so any directory above the engine's needs its grant too. */
-export function bindGrants({ source, readOnly }: Pick<Bind, 'source' | 'readOnly'>): string[] {
+export function bindGrants({ source, readOnly, recursive }: Pick<Bind, 'source' | 'readOnly' | 'recursive'>): string[] {
   if (ENGINE_SOCKETS.includes(source)) return ['engine-socket'];
   if (isTimeZoneBind({ source, readOnly: readOnly === true })) return [];
   const hasSocket = ENGINE_SOCKETS.some((socket) => isWithin(socket, source));
-  return [pathGrant(source, readOnly === true), ...(hasSocket ? ['engine-socket'] : [])];
+  return [pathGrant(source, readOnly === true && recursive !== 'writable'), ...(hasSocket ? ['engine-socket'] : [])];
 }
+
+/** Runtimes take settings from these annotations, such as the properties of the container's systemd unit. */
+const RUNTIME_ANNOTATION =
+  /^(bundle$|org\.(systemd|criu)\.|(run\.oci|dev\.gvisor|io\.katacontainers|cdi\.k8s\.io|nvidia\.cdi|module\.wasm)[./])/;
+
+export const configuresRuntime = ({ annotations = {} }: ContainerOptions): boolean =>
+  Object.keys(annotations).some((name) => RUNTIME_ANNOTATION.test(name));
 
 export function requiredGrants(spec: TaskSpec): string[] {
   if (spec.runtime !== 'docker' || spec.managed) return [];
@@ -99,10 +106,11 @@ export function requiredGrants(spec: TaskSpec): string[] {
     spec.privileged && 'privileged',
     spec.networks?.some(({ name }) => name === 'host') && 'host-network',
     spec.pid && 'host-pid',
-    spec.ipc && 'host-ipc',
+    spec.ipc === 'host' && 'host-ipc',
     spec.uts && 'host-uts',
     spec.usernsMode && 'host-userns',
-    spec.cgroup && 'host-cgroup',
+    (spec.cgroup === 'host' || spec.cgroupParent !== undefined) && 'host-cgroup',
+    (spec.deviceCgroupRules !== undefined || configuresRuntime(spec)) && 'unconfined',
     spec.securityOpt?.some((option) => !option.startsWith('no-new-privileges')) && 'unconfined',
     ...(spec.capAdd ?? []).map(capabilityName).map((name) => !FREE_CAPABILITIES.has(name) && `cap:${name}`),
     ...(spec.binds ?? []).flatMap(bindGrants),

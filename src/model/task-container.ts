@@ -4,6 +4,7 @@ import { CLOSED, Closed } from './closed.ts';
 import type { FieldIssue } from './errors.ts';
 import { parseBytes, SIZE_PATTERN } from './human-units.ts';
 import { isUnset } from './json.ts';
+import { RESOURCE_DOCUMENT_FIELDS, RESOURCE_SPEC_FIELDS } from './task-resources.ts';
 
 // Docker's container options. The stored form of each field is also valid in a task document.
 
@@ -19,16 +20,22 @@ const Namespace = (name: string) =>
   Type.Optional(
     Type.Literal('host', { description: `host: share the machine's ${name} namespace. Needs its allow-list.` }),
   );
+const NamespaceOr = <Mode extends string>(name: string, mode: Mode, meaning: string) =>
+  Type.Optional(
+    Type.Union([Type.Literal('host'), Type.Literal(mode)], {
+      description: `host: share the machine's ${name} namespace, which needs its allow-list. ${mode}: ${meaning}.`,
+    }),
+  );
 const HostName = (description: string) =>
   Type.Optional(Text('^\\w[\\w.-]{0,63}$', 'a host name of at most 64 characters', description));
 export const EXPOSE_PATTERN = /^([1-9]\d{0,4})(?:-([1-9]\d{0,4}))?(?:\/(tcp|udp|sctp))?$/;
 const MAX_EXPOSED = 1024;
 const Word = Text('^\\S+$', 'text without spaces');
 const Capability = Text('^[A-Za-z_]{3,32}$', 'a capability such as NET_ADMIN, or ALL');
-const Options = (description: string) =>
+const Options = (description: string, names = '^[a-z][\\w./-]{0,127}$') =>
   Type.Optional(
     Type.Record(
-      Type.String({ pattern: '^[a-z][\\w./-]{0,127}$' }),
+      Type.String({ pattern: names }),
       Type.Union([Type.String({ maxLength: 4096 }), Type.Number(), Type.Boolean()], { expected: 'text or a number' }),
       { ...CLOSED, maxProperties: 64, names: 'a name of letters, digits and _ . / -', description },
     ),
@@ -37,6 +44,32 @@ const Limit = Type.Integer({ minimum: -1, maximum: MAX, description: '-1: unlimi
 
 export const AbsolutePath = (description: string) =>
   Text('^(?!.*/\\.\\.(/|$))/[^\\u0000-\\u001f\\u2028\\u2029]*$', 'an absolute path without ..', description, 512);
+
+export const DISK_TYPES =
+  'btrfs erofs exfat ext2 ext3 ext4 f2fs hfsplus iso9660 ntfs ntfs3 squashfs udf vfat xfs'.split(' ');
+
+/** What the engine's local driver mounts. Options that name another source would get around the allow-list. */
+const LOCAL_VOLUME_FIELDS = {
+  options: Type.Optional(
+    Text(
+      '^(?!(.*,)?(r?bind|move|remount|device|(log|rt)dev|journal_(dev|path)|addr)([=,]|$))[\\w=,.:%@/+-]+$',
+      'mount options that name no other device, separated by commas',
+      'Mount options, separated by commas.',
+      1024,
+    ),
+  ),
+  noCopy: Flag("Do not fill it with the image's files while it is empty."),
+};
+export type LocalVolume = Static<Type.TObject<typeof LOCAL_VOLUME_FIELDS>>;
+
+/** Since version 15. */
+const TmpfsVolume = Closed({
+  name: Text('^\\w[\\w.-]*$', 'a name of letters, digits, _ . and -', 'Identifies it in its stack.', 255),
+  target: AbsolutePath('Where the container sees it.'),
+  readOnly: Flag('false by default.'),
+  ...LOCAL_VOLUME_FIELDS,
+});
+export type TmpfsVolume = Static<typeof TmpfsVolume>;
 
 const Bind = Closed({
   source: AbsolutePath('File or directory of the machine.'),
@@ -58,6 +91,21 @@ const Bind = Closed({
       maxLength: 512,
       description: 'The task starts only where the source is on this share, such as nas:/export/films. Set by up.',
     }),
+  ),
+  /** Since version 15, as are the next two. */
+  selinux: Type.Optional(
+    Type.Enum(['z', 'Z'], { description: 'With SELinux, label the source: z for all containers, Z for this one.' }),
+  ),
+  recursive: Type.Optional(
+    Type.Enum(['disabled', 'writable', 'readonly'], {
+      description: 'The mounts below the source: left out, writable in a read-only bind, or strictly read-only.',
+    }),
+  ),
+  filesystem: Type.Optional(
+    Closed(
+      { type: Type.Enum(DISK_TYPES, { description: 'Such as ext4.' }), ...LOCAL_VOLUME_FIELDS },
+      { description: 'The source is a disk, and the container sees the file system on it.' },
+    ),
   ),
 });
 export type Bind = Static<typeof Bind>;
@@ -98,6 +146,16 @@ const Namespaces = Closed(
   },
 );
 export type Namespaces = Static<typeof Namespaces>;
+
+/** Since version 15. */
+const DeviceRequest = Closed({
+  driver: Type.Optional(Text('^\\S+$', 'a driver such as nvidia', 'Such as nvidia or cdi.', 128)),
+  count: Type.Optional(Type.Integer({ minimum: -1, maximum: 64, description: 'How many; -1: all.' })),
+  deviceIds: List(Text('^\\S+$', 'the id of a device', '', 128), 'Which ones, instead of count.'),
+  capabilities: List(Word, 'Such as gpu and video.'),
+  options: Options('Options of the driver.'),
+});
+export type DeviceRequest = Static<typeof DeviceRequest>;
 
 export const CONTAINER_SPEC_FIELDS = {
   hostname: HostName('Host name inside the container.'),
@@ -169,18 +227,41 @@ export const CONTAINER_SPEC_FIELDS = {
   ),
   privileged: Flag("All capabilities and devices. Needs the machine's allow-list."),
   pid: Namespace('process'),
-  ipc: Namespace('IPC'),
+  ipc: NamespaceOr('IPC', 'none', 'no /dev/shm'),
   namespaces: Type.Optional(Namespaces),
   ipcShareable: Flag('Let other tasks join its IPC namespace.'),
   uts: Namespace('host name'),
   usernsMode: Namespace('user'),
-  cgroup: Namespace('cgroup'),
+  cgroup: NamespaceOr('cgroup', 'private', 'its own, also with cgroup v1'),
   binds: List(Bind, ''),
   shares: List(Share, 'NFS and SMB shares that the peer mounts wherever the task runs. They are never backed up.'),
+  /** Since version 15, as are the rest. */
+  tmpfsVolumes: List(TmpfsVolume, 'In-memory volumes that the containers of a stack share on one machine.'),
+  deviceRequests: List(DeviceRequest, "Devices from the engine's drivers. Unlike gpus, they are not reserved."),
+  deviceCgroupRules: List(
+    Text('^[abc] (\\d+|\\*):(\\d+|\\*) [rwm]{1,3}$', 'a rule such as c 188:* rwm', '', 64),
+    "Devices that it may use, by number, such as c 188:* rwm. Needs unconfined on the machine's allow-list.",
+  ),
+  cgroupParent: Type.Optional(
+    // A fence searches only so deep for a container's cgroup.
+    Text(
+      '^/?\\w[\\w.@-]*(/\\w[\\w.@-]*){0,5}/?$',
+      'a cgroup at most 6 levels deep, or a slice such as apps.slice',
+      "The cgroup to run below. Needs host-cgroup on the machine's allow-list.",
+      255,
+    ),
+  ),
+  containerRuntime: Type.Optional(
+    Text('^\\w[\\w.-]*$', 'a runtime such as runsc', "The engine's runtime. It runs on machines that have it.", 100),
+  ),
+  annotations: Options('Annotations for the runtime.', '^\\w[\\w./-]{0,254}$'),
+  storageOpt: Options("Options of the engine's storage driver, such as size."),
+  ...RESOURCE_SPEC_FIELDS,
 };
 
 export const CONTAINER_DOCUMENT_FIELDS = {
   ...CONTAINER_SPEC_FIELDS,
+  ...RESOURCE_DOCUMENT_FIELDS,
   shmSize: Type.Optional(
     Type.Unsafe<string | number>({
       type: ['integer', 'string'],
@@ -217,9 +298,9 @@ export const exposedPorts = ({ expose = [] }: Pick<ContainerOptions, 'expose'>):
       return Array.from({ length }, (_, i) => `${Number(first) + i}/${protocol}`);
     })
     .slice(0, MAX_EXPOSED);
-/** Where its binds and shares appear in the container. */
-export const hostMountTargets = ({ binds = [], shares = [] }: Pick<ContainerOptions, 'binds' | 'shares'>): string[] =>
-  [...binds, ...shares].map(({ target }) => target);
+/** Where its binds, shares and in-memory volumes appear in the container. */
+export const hostMountTargets = ({ binds = [], shares = [], tmpfsVolumes = [] }: ContainerOptions): string[] =>
+  [...binds, ...shares, ...tmpfsVolumes].map(({ target }) => target);
 export const capabilityName = (text: string): string => text.toUpperCase().replace(/^CAP_/, '');
 export const tmpfsPath = (entry: string): string => cleanPath(entry.replace(/:.*/, ''));
 const isAddress = (text: string): boolean => IsIPv4(text) || IsIPv6(text);
@@ -270,12 +351,14 @@ function readShare(share: Share | null, i: number, issues: FieldIssue[]): Share[
 }
 
 function parseBind(text: string): Bind | undefined {
-  const [, source, target, modes = 'rw'] = /^(\/[^:]*):(\/[^:]*)(?::([a-z,]+))?$/.exec(text) ?? [];
+  const [, source, target, modes = 'rw'] = /^(\/[^:]*):(\/[^:]*)(?::([a-zZ,]+))?$/.exec(text) ?? [];
   if (source === undefined || target === undefined || text.split(/[/:]/).includes('..')) return undefined;
   const options = modes.split(',');
   const propagation = options.find((option) => /^r?(private|shared|slave)$/.test(option));
-  if (!options.every((option) => ['ro', 'rw', propagation].includes(option))) return undefined;
-  return { source, target, readOnly: options.includes('ro'), ...(propagation && { propagation }) };
+  const selinux = options.find((option) => option === 'z' || option === 'Z');
+  if (!options.every((option) => ['ro', 'rw', propagation, selinux].includes(option))) return undefined;
+  const readOnly = options.includes('ro');
+  return { source, target, readOnly, ...(propagation && { propagation }), ...(selinux && { selinux }) };
 }
 
 function readExtraHost(entry: string): string | undefined {
@@ -288,7 +371,9 @@ export function readContainerOptions(doc: DocumentFields, runtime: string, issue
   const read: Record<string, unknown> = {
     ...doc,
     shmSize: parseBytes(doc.shmSize ?? 0),
+    memswapLimit: doc.memswapLimit === -1 ? -1 : parseBytes(doc.memswapLimit ?? 0),
     tmpfs: doc.tmpfs?.filter((entry) => entry !== null),
+    tmpfsVolumes: doc.tmpfsVolumes?.filter((entry) => entry !== null),
     binds: readEntries(
       'binds',
       doc.binds,
@@ -304,10 +389,13 @@ export function readContainerOptions(doc: DocumentFields, runtime: string, issue
   for (const [name, limit] of Object.entries(doc.ulimits ?? {}))
     if (typeof limit === 'object' && rank(limit.soft) > rank(limit.hard))
       issues.push({ path: `ulimits.${name}`, message: 'expected a soft limit no higher than the hard one' });
+  for (const [i, request] of (doc.deviceRequests ?? []).entries())
+    if (request?.count && request.deviceIds?.length)
+      issues.push({ path: `deviceRequests[${i}]`, message: 'expected a count or ids, not both' });
   if (doc.uts && doc.hostname)
     issues.push({ path: 'hostname', message: 'conflicts with uts: host; leave out one of them' });
   const used = Object.keys(CONTAINER_SPEC_FIELDS).filter((field) =>
-    field === 'oomScoreAdj' ? doc.oomScoreAdj !== undefined : !isUnset(read[field]),
+    field === 'oomScoreAdj' || field === 'memSwappiness' ? doc[field] !== undefined : !isUnset(read[field]),
   );
   if (runtime !== 'docker')
     for (const path of used)

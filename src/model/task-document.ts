@@ -21,6 +21,7 @@ import { readHealth } from './task-document-health.ts';
 import { readStackFields } from './task-stack.ts';
 import { readDomains } from './task-document-domains.ts';
 import { readCpus } from './cpuset.ts';
+import { resourceIssues } from './task-resources.ts';
 import { withNetworking } from './task-network.ts';
 import { isReproducible, mountIssues } from './task-mounts.ts';
 import { namespaceIssues } from './task-namespaces.ts';
@@ -121,6 +122,8 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   const overridesImage = runtime === 'docker' && doc.stopSignal !== undefined && stopSignal === DEFAULT_STOP_SIGNAL;
   const memoryBytes = parseBytes(doc.memory ?? 0) ?? 0;
   const container = readContainerOptions(doc, runtime, issues);
+  const cpus = readCpus(doc, issues);
+  issues.push(...resourceIssues({ ...container, ...cpus, memoryBytes }));
   const labels = Object.entries(doc.labels ?? {}).map(([name, v]) => [name, typeof v === 'object' ? '' : String(v)]);
   checkWhatRuns(runtime, raw, command, memoryBytes, issues);
   const isSoleWriter = hasData || doc.group !== undefined || asksForBackup(raw.backup);
@@ -133,7 +136,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     env: readEnv(doc.env, runtime, issues),
     workdir: doc.workdir ?? '',
     user: String(doc.user ?? ''),
-    ...readCpus(doc, issues),
+    ...cpus,
     memoryBytes,
     ...(doc.reservations && {
       reservations: { cpus: doc.reservations.cpus ?? 0, memoryBytes: parseBytes(doc.reservations.memory) ?? 0 },

@@ -88,7 +88,7 @@ export function readSecretFields(doc: Static<Type.TObject<typeof SECRET_DOCUMENT
   return fields;
 }
 
-interface TargetFields extends SpecFields, Pick<ContainerOptions, 'binds' | 'shares' | 'tmpfs'> {
+interface TargetFields extends SpecFields, Pick<ContainerOptions, 'binds' | 'shares' | 'tmpfs' | 'tmpfsVolumes'> {
   readonly runtime: 'docker' | 'process';
   readonly env: Readonly<Record<string, string>>;
   readonly volumes: readonly { readonly path: string }[];
@@ -105,6 +105,7 @@ export function targetIssues(spec: TargetFields): FieldIssue[] {
   };
   for (const { target } of spec.binds ?? []) take('binds', target);
   for (const { target } of spec.shares ?? []) take('shares', target);
+  for (const { target } of spec.tmpfsVolumes ?? []) take('tmpfsVolumes', cleanPath(target));
   for (const target of spec.socketView || []) take('socketView', target);
   for (const entry of spec.tmpfs ?? []) take('tmpfs', tmpfsPath(entry));
   for (const { kind, source, env, ...file } of deliveredReferences(spec)) {

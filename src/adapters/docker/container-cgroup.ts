@@ -5,29 +5,30 @@ import { cgroupMounts, cgroupsOf, directoryOf } from '../process/cgroup-fs.ts';
 
 // Where the engine puts a container's cgroup, so that boot can kill it while the engine does not answer. The parent group
 // is the daemon's setting, which the API does not tell: it is learnt from the first container that runs. Until then the
-// default is named, and killTarget looks for a container's id wherever it stands.
+// default is named, and killTarget looks for a container's id wherever it stands. A task may name its own parent, which is
+// learnt apart; `asked` is that name, and empty for the daemon's.
 
 export class ContainerCgroups {
   readonly #driver: 'cgroupfs' | 'systemd';
-  /** Parent by hierarchy (`v2` or a v1 controller), as learnt. */
-  #parents: ReadonlyMap<string, string> | undefined;
+  /** By `asked`: the parent in each hierarchy (`v2` or a v1 controller), as learnt. */
+  readonly #parents = new Map<string, ReadonlyMap<string, string>>();
 
   constructor(driver: string) {
     this.#driver = driver === 'systemd' ? 'systemd' : 'cgroupfs';
   }
 
   /** Whether the parent is known for certain, and is not only the default. */
-  get learnt(): boolean {
-    return this.#parents !== undefined;
+  hasLearnt(asked = ''): boolean {
+    return this.#parents.has(asked);
   }
 
   /** Directories of a container, whether or not they exist yet: v2 (also the one of a hybrid machine), freezer, pids. */
-  target(containerId: string): KillTarget {
-    const parent = this.#driver === 'systemd' ? '/system.slice' : '/docker';
+  target(containerId: string, asked = ''): KillTarget {
+    const parent = this.#driver === 'systemd' ? slicePath(asked || 'system.slice') : join('/', asked || 'docker');
     const leaf = this.#driver === 'systemd' ? `docker-${containerId}.scope` : containerId;
     const paths: string[] = [];
     for (const mount of killMounts()) {
-      const group = join(this.#parents?.get(mount.key) ?? parent, leaf);
+      const group = join(this.#parents.get(asked)?.get(mount.key) ?? parent, leaf);
       const dir = directoryOf(mount.mount, group);
       if (dir !== undefined) paths.push(dir);
     }
@@ -35,7 +36,7 @@ export class ContainerCgroups {
   }
 
   /** Reads the groups of a container's first process; true when they were other than what `target` had said. */
-  learn(containerId: string, pid: number): boolean {
+  learn(containerId: string, pid: number, asked = ''): boolean {
     const groups = cgroupsOf(pid);
     if (!groups) return false;
     const parents = new Map<string, string>();
@@ -47,11 +48,17 @@ export class ContainerCgroups {
         parents.set(key, group.slice(0, at) || '/');
     }
     if (parents.size === 0) return false;
-    const before = this.target(containerId);
-    this.#parents = parents;
-    const after = this.target(containerId);
+    const before = this.target(containerId, asked);
+    this.#parents.set(asked, parents);
+    const after = this.target(containerId, asked);
     return JSON.stringify(before) !== JSON.stringify(after);
   }
+}
+
+/** systemd puts `a-b.slice` in `/a.slice/a-b.slice`. */
+function slicePath(slice: string): string {
+  const words = slice.replace(/\.slice$/, '').split('-');
+  return join('/', ...words.map((_, i) => `${words.slice(0, i + 1).join('-')}.slice`));
 }
 
 /** Whether a directory of the target stands: then its paths are right. */

@@ -55,7 +55,8 @@ export async function learnStarts(
         const at = Date.parse(State.StartedAt);
         if (at > 0) startedAt.set(s.Id, wallMs(at));
         if (Config?.StopSignal) stopSignals.set(s.Id, Config.StopSignal);
-        if (!cgroups.learnt && State.Pid > 0) cgroups.learn(s.Id, State.Pid);
+        const parent = s.Labels[LABEL.cgroupParent];
+        if (!cgroups.hasLearnt(parent) && State.Pid > 0) cgroups.learn(s.Id, State.Pid, parent);
       } catch (error) {
         const wasRemoved = error instanceof EngineError;
         if (!wasRemoved && !(isRunning && isEngineSlow(error) && !signal.aborted)) throw error;

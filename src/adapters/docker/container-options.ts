@@ -1,4 +1,4 @@
-import { capabilityName, type ContainerOptions, tmpfsPath } from '#model/task-container.ts';
+import { type Bind, capabilityName, type ContainerOptions, tmpfsPath } from '#model/task-container.ts';
 import type { ContainerBody } from './image-health.ts';
 
 interface BaseHostConfig {
@@ -12,10 +12,27 @@ interface BaseHostConfig {
 
 const defined = (fields: object): object =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
-const asText = (map: object = {}): object =>
+export const asText = (map: object = {}): Record<string, string> =>
   Object.fromEntries(Object.entries(map).map(([name, value]) => [name, String(value)]));
 const appended = <T>(base: readonly T[] | undefined, more: readonly T[] | undefined): T[] | undefined =>
   more && [...new Set([...(base ?? []), ...more])];
+
+const RECURSION_OPTIONS = {
+  disabled: 'NonRecursive',
+  writable: 'ReadOnlyNonRecursive',
+  readonly: 'ReadOnlyForceRecursive',
+} as const;
+
+function bindMount({ source, target, readOnly = false, propagation, recursive }: Bind): object {
+  const BindOptions = defined({ Propagation: propagation, ...(recursive && { [RECURSION_OPTIONS[recursive]]: true }) });
+  return {
+    Type: 'bind',
+    Source: source,
+    Target: target,
+    ReadOnly: readOnly,
+    ...((propagation || recursive) && { BindOptions }),
+  };
+}
 
 /** Adds a task's container options to a create request. The caller has checked them against the machine's allow-list. */
 export function withContainerOptions(
@@ -25,13 +42,7 @@ export function withContainerOptions(
 ): ContainerBody {
   const base = body.HostConfig as BaseHostConfig;
   const { tmpfs, ulimits, sysctls, logging } = options;
-  const binds = options.binds?.map(({ source, target, readOnly = false, propagation }) => ({
-    Type: 'bind',
-    Source: source,
-    Target: target,
-    ReadOnly: readOnly,
-    ...(propagation && { BindOptions: { Propagation: propagation } }),
-  }));
+  const binds = options.binds?.filter(({ filesystem }) => filesystem === undefined).map(bindMount);
   const driver = logging?.driver ?? base.LogConfig?.Type;
   const host = {
     Mounts: appended(base.Mounts, binds),
@@ -55,6 +66,8 @@ export function withContainerOptions(
       Type: driver,
       Config: { ...(driver === base.LogConfig?.Type && base.LogConfig?.Config), ...asText(logging.options) },
     },
+    Annotations: options.annotations && asText(options.annotations),
+    StorageOpt: options.storageOpt && asText(options.storageOpt),
     ...isolation(options),
     ...(joined.network && { NetworkMode: `container:${joined.network}` }),
     ...(joined.pid && { PidMode: `container:${joined.pid}` }),
@@ -86,5 +99,8 @@ function isolation(options: ContainerOptions): object {
     UTSMode: options.uts,
     UsernsMode: options.usernsMode,
     CgroupnsMode: options.cgroup,
+    CgroupParent: options.cgroupParent,
+    DeviceCgroupRules: options.deviceCgroupRules,
+    Runtime: options.containerRuntime,
   };
 }

@@ -8,8 +8,8 @@ import { composeLabels } from '#model/compose-labels.ts';
 import { formatGeneration, parseGeneration } from '#model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '#model/ids.ts';
 import { oomScoreOf } from '#model/oom-score.ts';
-import { isCopy } from '#model/task-copy.ts';
 import { keepsLayer } from '#model/task-spec.ts';
+import { resourceHostConfig } from './container-resources.ts';
 import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '#model/stop-signal.ts';
 import { type ContainerBody, readHealthLabel } from './image-health.ts';
@@ -38,13 +38,12 @@ export const LABEL = {
   layer: `${PREFIX}layer`,
   /** Its slot's host name, if it was created with that. */
   hostname: `${PREFIX}hostname`,
+  /** Its `cgroupParent`, so that a restarted agent knows where to fence it. */
+  cgroupParent: `${PREFIX}cgroup-parent`,
 } as const;
 
 const LOG_MAX_SIZE = '10m';
 const LOG_MAX_FILES = '2';
-const NANO = 1e9;
-/** On a busy machine, a container of a stack's copy gets an eighth of what a real one does. */
-const COPY_CPU_SHARES = 128;
 
 /** The engine's volume `source`, at a VOLUME path of the image. */
 export interface ImageMount {
@@ -135,6 +134,7 @@ export function containerBody(
       [LABEL.specVersion]: String(replica.specVersion),
       [LABEL.replica]: formatReplicaId(replica),
       [LABEL.hostname]: replica.hostname ?? '',
+      [LABEL.cgroupParent]: spec.cgroupParent ?? '',
       [LABEL.gpus]: replica.gpuIds?.join(',') ?? '',
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, replica, LAYER_VOLUME) } : {}),
@@ -175,10 +175,7 @@ function hostConfig(
     OomScoreAdj: oomScoreOf(replica),
     ...(owner.isolated ? { NetworkMode: owner.hasHostNetwork ? 'host' : 'none' } : networkHostConfig(replica)),
     PortBindings: Object.fromEntries(bindings),
-    ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),
-    ...(isCopy(spec) && { CpuShares: COPY_CPU_SHARES }),
-    // As much swap as memory would let a task have twice its limit.
-    ...(spec.memoryBytes > 0 ? { Memory: spec.memoryBytes, MemorySwap: spec.memoryBytes } : {}),
+    ...resourceHostConfig(spec, pins),
     Mounts: [...declared, ...imageMounts.map((v) => ({ ...v, readOnly: false }))].map((v) => ({
       Type: 'volume',
       Source: v.source,

@@ -81,12 +81,13 @@ export async function startContainer(
   signal: AbortSignal,
 ): Promise<ObservedReplica> {
   const { api, engine, state } = deps;
+  const { cgroupParent } = replica.spec;
   const replicaId = formatReplicaId(replica);
   signal.throwIfAborted();
   const made = await createContainer(deps, replica);
   if (made.running) {
     // The supervisor of a restarted agent may not know it.
-    await register(engine.cgroups.target(made.id));
+    await register(engine.cgroups.target(made.id, cgroupParent));
     return made.running;
   }
   const { id } = made;
@@ -95,7 +96,7 @@ export async function startContainer(
     await deps.untilReady?.();
     signal.throwIfAborted();
     const beginning = keepsLayer(replica.spec) ? await giveLayer(api, replica, id) : {};
-    const target = engine.cgroups.target(id);
+    const target = engine.cgroups.target(id, cgroupParent);
     state.containers.set(replicaId, { id, target });
     await register(target);
     signal.throwIfAborted();
@@ -131,6 +132,7 @@ export async function startContainer(
 /** The abort signal is not passed on: an engine finishes what it was asked, and then we must know the container's id. */
 async function createContainer(deps: StartDependencies, replica: DesiredReplica): Promise<Created> {
   const { api, engine, owner } = deps;
+  const { cgroupParent } = replica.spec;
   const replicaId = formatReplicaId(replica);
   const name = containerName(owner, replica);
   // A sandbox does not know which cores the machine's replicas are pinned to, so it uses a share of all cores.
@@ -164,8 +166,8 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
         const pinned = old.Config.Labels?.[LABEL.cpuset];
         if (pinned !== undefined) engine.pins.restore(replicaId, pinned);
         if (isRunning(old.State.Status)) {
-          if (!engine.cgroups.learnt) engine.cgroups.learn(old.Id, old.State.Pid);
-          deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id) });
+          if (!engine.cgroups.hasLearnt(cgroupParent)) engine.cgroups.learn(old.Id, old.State.Pid, cgroupParent);
+          deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id, cgroupParent) });
           return { id: old.Id, running: asInspected(replica, old) };
         }
       }
@@ -202,6 +204,7 @@ async function learn(
   register: (how: KillTarget) => Promise<void>,
 ): Promise<ObservedReplica> {
   const { api, engine, state, log } = deps;
+  const { cgroupParent } = replica.spec;
   const replicaId = formatReplicaId(replica);
   const now = await inspect(api, id);
   if (!now)
@@ -211,10 +214,10 @@ async function learn(
   const startedAt = Date.parse(now.State.StartedAt);
   if (startedAt > 0) state.startedAt.set(id, wallMs(startedAt));
   if (now.Config.StopSignal) state.stopSignals.set(id, now.Config.StopSignal);
-  if (now.State.Pid > 0) engine.cgroups.learn(id, now.State.Pid);
+  if (now.State.Pid > 0) engine.cgroups.learn(id, now.State.Pid, cgroupParent);
   // Compared with what was registered, not with what was known just before: another container, started meanwhile, may have
   // taught the engine's parent group first.
-  const target = engine.cgroups.target(id);
+  const target = engine.cgroups.target(id, cgroupParent);
   if (JSON.stringify(target) !== JSON.stringify(state.containers.get(replicaId)?.target)) {
     state.containers.set(replicaId, { id, target });
     await register(target);

@@ -1,6 +1,7 @@
 import { type DevicePath, filesOfClass, parseDevicePath } from '#model/devices.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { readDeviceFiles } from '../host/device-files.ts';
+import { asText } from './container-options.ts';
 
 /** AMD's compute interface, needed beside the render node. */
 const AMD_COMPUTE = '/dev/kfd';
@@ -10,6 +11,7 @@ interface DeviceRequest {
   readonly Count?: number;
   readonly DeviceIDs?: readonly string[];
   readonly Capabilities: readonly (readonly string[])[];
+  readonly Options?: Readonly<Record<string, string>>;
 }
 
 /**
@@ -18,7 +20,7 @@ interface DeviceRequest {
  * Without `gpuIds` (a drill), the engine chooses the GPUs.
  */
 export function deviceMappings(
-  spec: Pick<TaskSpec, 'gpus' | 'devices'>,
+  spec: Pick<TaskSpec, 'gpus' | 'devices' | 'deviceRequests'>,
   gpuIds: readonly string[] = [],
   present: () => readonly string[] = readDeviceFiles,
 ): object {
@@ -41,6 +43,13 @@ export function deviceMappings(
     else if (entry.includes('=')) requests.push({ Driver: 'cdi', DeviceIDs: [entry], Capabilities: [] });
     else if (entry !== 'gpu' || spec.gpus === 0) requests.push({ Driver: '', Count: -1, Capabilities: [[entry]] });
   }
+  for (const { driver = '', count, deviceIds, capabilities = [], options } of spec.deviceRequests ?? [])
+    requests.push({
+      Driver: driver,
+      ...(deviceIds?.length ? { DeviceIDs: deviceIds } : { Count: count ?? -1 }),
+      Capabilities: capabilities.length > 0 ? [capabilities] : [],
+      ...(options && { Options: asText(options) }),
+    });
   const Devices = [...byTarget.values()].map((d) => ({
     PathOnHost: d.host,
     PathInContainer: d.container,

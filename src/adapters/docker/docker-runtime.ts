@@ -241,7 +241,7 @@ class DockerRuntime implements Runtime {
       const isNew = !this.#state.containers.has(replica.replicaId);
       const container = this.#state.containers.get(replica.replicaId) ?? {
         id: summary.Id,
-        target: cgroups.target(summary.Id),
+        target: cgroups.target(summary.Id, summary.Labels[LABEL.cgroupParent]),
       };
       this.#state.containers.set(replica.replicaId, container);
       if (replica.running && isNew) await this.#pauses.resumeLeft(replica.replicaId, container, summary.State);

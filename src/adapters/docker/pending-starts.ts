@@ -106,7 +106,7 @@ export class PendingStarts {
         ending.add(id);
         // An engine that did not answer may yet carry out the start. Only the removal of the container rules that out.
         if (isEngineOutage(cause)) this.#deps.stopped.unregister(id);
-        return removals.surely(id, engine.cgroups.target(id));
+        return removals.surely(id, engine.cgroups.target(id, replica.spec.cgroupParent));
       };
       return await startContainer(
         { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove, inheritance },

@@ -3,12 +3,14 @@ import { dirname } from 'node:path';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
 import { replicatedDirectory, volumeDirectory } from './container-data.ts';
 import { type ImageMount, type Owner, volumeLabels, volumeName } from './container-spec.ts';
 import { type DatabaseLink, planDatabaseLink } from './database-links.ts';
 import type { EngineApi } from './engine-api.ts';
 import type { ContainerBody } from './image-health.ts';
+import { localVolumeMounts } from './local-volumes.ts';
 import { linkSubPaths } from './sub-path-mounts.ts';
 
 const ENGINE_TIMEOUT_MS = 30_000;
@@ -29,10 +31,10 @@ export async function resolveMounts(
   engineDir: string,
 ): Promise<ResolvedMounts> {
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
-  const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined, seed: undefined }));
+  const adopted = imageMounts.map(({ name, path }) => ({ name, path, readOnly: false }));
   const replaceable: { Source: string }[] = [];
   const databases: DatabaseLink[] = [];
-  const volumes = [...replica.spec.volumes, ...adopted];
+  const volumes: TaskSpec['volumes'] = [...replica.spec.volumes, ...adopted];
   const paths = volumes.map(({ path }) => path);
   for (const { name, path, readOnly, subPath, seed } of volumes) {
     const inGroup = replica.sharedVolumes?.get(name) ?? imageMounts.find((mount) => mount.path === path)?.directory;
@@ -63,6 +65,7 @@ export async function resolveMounts(
       Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig } };
     }
   }
+  Mounts.push(...localVolumeMounts(owner, replica.spec));
   const sources = replaceable.map(({ Source }) => Source);
   const links = await linkSubPaths(engineDir, owner, replica, sources);
   if (links !== undefined) for (const [i, bind] of replaceable.entries()) bind.Source = `${links}/${i}`;
@@ -77,16 +80,20 @@ export async function resolveMounts(
 
 /**
  * For an engine with SELinux, which labels volumes for containers but not binds. Has it label the directories that we bind: parts of
- * volumes, and `ownBinds`. Only `Binds` can ask for that, and its syntax allows no colon in a path.
+ * volumes, `ownBinds`, and the binds that ask for it. Only `Binds` can do that, and its syntax allows no colon and no `recursive`.
  */
 export function withSelinuxLabels(body: ContainerBody, { spec, ownBinds }: DesiredReplica): ContainerBody {
   const host = body.HostConfig as { Mounts: { Type: string; Source: string; Target: string; ReadOnly?: boolean }[] };
-  const own = host.Mounts.filter(
-    ({ Type, Source, Target }) =>
-      Type === 'bind' &&
-      !(Source + Target).includes(':') &&
-      (ownBinds?.includes(Source) || !spec.binds?.some(({ source }) => source === Source)),
-  );
-  const Binds = own.map(({ Source, Target, ReadOnly }) => `${Source}:${Target}:${ReadOnly ? 'ro' : 'rw'},z`);
-  return { ...body, HostConfig: { ...host, Binds, Mounts: host.Mounts.filter((mount) => !own.includes(mount)) } };
+  const Binds: string[] = [];
+  const Mounts: object[] = [];
+  for (const mount of host.Mounts) {
+    const { Type, Source, Target, ReadOnly } = mount;
+    const bind = spec.binds?.find(({ source, target }) => source === Source && target === Target);
+    const isOwn = ownBinds?.includes(Source) || !spec.binds?.some(({ source }) => source === Source);
+    const label = isOwn ? 'z' : bind?.recursive === undefined && bind?.selinux;
+    const modes = [ReadOnly ? 'ro' : 'rw', label, bind?.propagation].filter(Boolean);
+    if (Type === 'bind' && label && !(Source + Target).includes(':')) Binds.push(`${Source}:${Target}:${modes.join()}`);
+    else Mounts.push(mount);
+  }
+  return { ...body, HostConfig: { ...host, Binds, Mounts } };
 }

@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import type { NodeLoad, NodeResources } from '#model/facts.ts';
 import { runProgram } from '../process/run-program.ts';
 import { canAccess, list, readNumber, readText } from './sysfs.ts';
-import { classesOfFiles } from '#model/devices.ts';
+import { classesOfFiles, nvidiaDevice } from '#model/devices.ts';
 import { readDeviceFiles } from './device-files.ts';
 
 /** nvidia-smi takes half a second of CPU on some machines: never more often than this. */
 const GPU_EVERY_MS = 15_000;
 /** The most classes and paths that facts can carry. */
-const MAX_DEVICES = 256;
+export const MAX_DEVICES = 256;
 const GPU_TIMEOUT_MS = 5_000;
 const VENDORS: Readonly<Record<string, string>> = { '0x1002': 'AMD', '0x10de': 'NVIDIA', '0x8086': 'Intel' };
 /** Display adapters of virtual machines and management boards compute nothing. */
@@ -124,11 +124,12 @@ export function readDrm(root: string): Gpu[] {
 }
 
 /** What tasks may ask for: classes such as `gpu` and `serial`, then paths. Built-in serial ports are the first to be left out. */
-export function readOfferedDevices(root: string, gpus: number): string[] {
+export function readOfferedDevices(root: string, gpus: readonly Pick<Gpu, 'id'>[]): string[] {
   const has = (...paths: string[]): boolean => paths.some((path) => list(join(root, path)).length > 0);
   const classes: string[] = [];
   if (has('sys/class/fpga_manager', 'sys/class/fpga', 'sys/class/fpga_region')) classes.push('fpga');
-  if (gpus > 0) classes.push('gpu');
+  if (gpus.length > 0) classes.push('gpu');
+  classes.push(...gpus.filter(({ id }) => !id.startsWith('/')).map((_, index) => nvidiaDevice(index)));
   if (list(join(root, 'dev')).includes('kvm')) classes.push('kvm');
   if (has('sys/class/video4linux')) classes.push('camera');
   if (has('sys/class/accel')) classes.push('accelerator');

@@ -57,7 +57,7 @@ export function createHostMetrics(options: HostMetricsOptions): HostMetrics {
           memoryBytes: memory().total,
           diskBytes,
           gpus: cards.map((card) => ({ name: gpuName(card), memoryBytes: card.memoryBytes })),
-          devices: readOfferedDevices(root, cards.length),
+          devices: readOfferedDevices(root, cards),
         },
         os: osName(root),
         arch: arch(),

@@ -5,7 +5,7 @@ import type { NodeId } from '#model/ids.ts';
 import { ANY_IMAGE, normalizeImage } from '#model/image-reference.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import type { Candidate, Filter, Machine, PlacementRequest, Prepared } from './types.ts';
-import { missingDevices } from '#model/devices.ts';
+import { missingDevices, neededDevices } from '#model/devices.ts';
 import { replicaLimitPerNode } from '#model/task-stack.ts';
 import { takesHostPort } from '#model/task-network.ts';
 import { reserved } from '#model/reservations.ts';
@@ -154,10 +154,10 @@ const gpu: Filter = {
 
 const device: Filter = {
   name: 'device',
-  passes: ({ spec }, { candidate }) =>
-    spec.devices.length === 0 || missingDevices(spec.devices, candidate.devices).length === 0,
-  reason: ({ spec }, { candidate }) => `does not offer ${missingDevices(spec.devices, candidate.devices).join(', ')}`,
-  summary: (slot, one) => `${verb(one, 'lacks', 'lack')} a device (${slot.spec.devices.join(', ')} wanted)`,
+  passes: ({ spec }, { candidate }) => missingDevices(neededDevices(spec), candidate.devices).length === 0,
+  reason: ({ spec }, { candidate }) =>
+    `does not offer ${missingDevices(neededDevices(spec), candidate.devices).join(', ')}`,
+  summary: (slot, one) => `${verb(one, 'lacks', 'lack')} a device (${neededDevices(slot.spec).join(', ')} wanted)`,
 };
 
 const hostPort: Filter = {

@@ -21,7 +21,7 @@ test('a machine offers its character devices by class and by path', () => {
     symlinkSync('/dev/null', join(root, 'dev', name));
   }
   writeFileSync(join(root, 'dev/plain'), '');
-  expect(readOfferedDevices(root, 0).join(' ')).toBe(
+  expect(readOfferedDevices(root, []).join(' ')).toBe(
     'camera fuse serial video /dev/fuse /dev/net /dev/net/tun /dev/ttyACM0 /dev/video0',
   );
 });

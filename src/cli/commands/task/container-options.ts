@@ -11,6 +11,8 @@ type Entry = readonly [flags: string, field: string, help: string, read?: (value
 const list = (values: string[]): string[] => values;
 const integer = (text: string): number | string => (/^-?\d+$/.test(text) ? Number(text) : text);
 
+const lastInteger = (values: string[]): unknown => values.map(integer).at(-1);
+
 const ulimits = (values: string[]): object =>
   Object.fromEntries(
     Object.entries(pairs('--ulimit', values)).map(([name, limits]) => {
@@ -52,8 +54,20 @@ const OPTIONS: readonly Entry[] = [
   ['--tmpfs <path[:options]>', 'tmpfs', 'mount an in-memory file system', list],
   ['--shm-size <size>', 'shmSize', 'size of /dev/shm'],
   ['--ulimit <name=soft[:hard]>', 'ulimits', 'resource limit', ulimits],
-  ['--pids-limit <n>', 'pidsLimit', 'most processes', (values) => values.map(integer).at(-1)],
-  ['--oom-score-adj <n>', 'oomScoreAdj', 'OOM score, -1000 to 1000', (values) => values.map(integer).at(-1)],
+  ['--pids-limit <n>', 'pidsLimit', 'most processes', lastInteger],
+  ['--oom-score-adj <n>', 'oomScoreAdj', 'OOM score, -1000 to 1000', lastInteger],
+  ['--cpu-shares <n>', 'cpuShares', 'relative CPU weight', lastInteger],
+  ['--cpu-period <us>', 'cpuPeriod', 'period of --cpu-quota', lastInteger],
+  ['--cpu-quota <us>', 'cpuQuota', 'CPU time in each period', lastInteger],
+  ['--cpu-rt-period <us>', 'cpuRtPeriod', 'period of --cpu-rt-runtime', lastInteger],
+  ['--cpu-rt-runtime <us>', 'cpuRtRuntime', 'real-time scheduling in each period', lastInteger],
+  ['--memory-swap <size>', 'memswapLimit', 'memory and swap together; -1: unlimited', lastInteger],
+  ['--memory-swappiness <n>', 'memSwappiness', 'how readily it is swapped out, 0 to 100', lastInteger],
+  ['--oom-kill-disable', 'oomKillDisable', 'wait at the memory limit instead of being killed'],
+  ['--storage-opt <name=value>', 'storageOpt', 'storage driver option', (values) => pairs('--storage-opt', values)],
+  ['--annotation <name=value>', 'annotations', 'runtime annotation', (values) => pairs('--annotation', values)],
+  ['--device-cgroup-rule <rule>', 'deviceCgroupRules', 'devices that it may use, if the machine allows it', list],
+  ['--cgroup-parent <cgroup>', 'cgroupParent', 'cgroup to run below, if the machine allows it'],
   ['--init', 'init', 'run an init process that forwards signals'],
   ['--read-only', 'readOnly', 'mount the root file system read-only'],
   ['-t, --tty', 'tty', 'allocate a terminal'],

@@ -56,7 +56,8 @@ export async function enforceAllowList(
   for (const bind of spec.binds) {
     if (isTimeZoneBind(bind)) {
       const isFile = (await stat(bind.source).catch(() => undefined))?.isFile();
-      if (isFile) binds.push({ ...bind, source: await realpath(bind.source) });
+      // It needs no grant, so it gets no option that could change the machine's file.
+      if (isFile) binds.push({ source: await realpath(bind.source), target: bind.target, readOnly: true });
       continue;
     }
     const { path: source, kind } = await expectUsable(bind);

@@ -57,8 +57,16 @@ const networks: Describe = (subject) =>
 
 const DESCRIPTIONS: { readonly [Field in keyof TaskSpec]?: Describe } = {
   // A path does not cover those below it, since a container could replace one of them with a link.
-  binds: items('binds', ({ source, propagation, readOnly }) =>
-    entry('volumes', source, propagation, readOnly && READ_ONLY),
+  binds: items('binds', ({ source, propagation, readOnly, selinux, recursive, filesystem }) =>
+    entry(
+      'volumes',
+      source,
+      propagation,
+      selinux,
+      recursive === 'writable' && 'writable below',
+      filesystem?.type,
+      readOnly && READ_ONLY,
+    ),
   ),
   volumes: items('volumes', ({ name, importedFrom, subPath, seed, readOnly }, { scope, stack }) =>
     entry(

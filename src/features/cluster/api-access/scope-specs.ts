@@ -1,6 +1,6 @@
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { isTimeZoneBind } from '#model/host-access.ts';
+import { configuresRuntime, isTimeZoneBind } from '#model/host-access.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { isUnset } from '#model/json.ts';
 import { capabilityName } from '#model/task-container.ts';
@@ -75,7 +75,15 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
     !['json-file', 'local', 'none'].includes(spec.logging?.driver ?? 'local') && 'only the drivers json-file, local and none are allowed',
   devices: (subject) => subject.spec.devices.length > 0 && hostAccess(subject),
   socketView: () => "it shows other tasks through the engine's socket",
-  privileged: hostAccess, pid: hostAccess, ipc: hostAccess, uts: hostAccess, usernsMode: hostAccess, cgroup: hostAccess,
+  privileged: hostAccess, pid: hostAccess, uts: hostAccess, usernsMode: hostAccess,
+  deviceCgroupRules: hostAccess, cgroupParent: hostAccess, containerRuntime: hostAccess,
+  ipc: (subject) => subject.spec.ipc === 'host' && hostAccess(subject),
+  cgroup: (subject) => subject.spec.cgroup === 'host' && hostAccess(subject),
+  annotations: (subject) => configuresRuntime(subject.spec) && hostAccess(subject),
+  deviceRequests: (subject) =>
+    subject.spec.deviceRequests?.some(({ driver = 'nvidia', options }) => driver !== 'nvidia' || options !== undefined) && hostAccess(subject),
+  oomKillDisable: unlessDeployed(() => 'other tasks are killed in its place'),
+  cpuRtRuntime: unlessDeployed(() => 'real-time scheduling can halt other tasks'),
   copyOf: () => 'only task-org try makes copies',
   // `checkSpecs` checks it first.
   stack: free,
@@ -83,6 +91,8 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   env: free,
   image: free, imagePins: free, command: free, args: free, workdir: free, user: free, service: free, oneOff: free, volumesOnly: free,
   cpus: free, cpuset: free, memoryBytes: free, reservations: free, gpus: free, allGpus: free, shmSize: free, ulimits: free, pidsLimit: free,
+  cpuShares: free, cpuPeriod: free, cpuQuota: free, cpuRtPeriod: free, memswapLimit: free, memSwappiness: free, blkioConfig: free,
+  storageOpt: free, tmpfsVolumes: free,
   replicas: free, mode: free, maxReplicasPerNode: free, constraints: free, restart: free, update: free, autoRemove: free,
   stopSignal: free, stopSignalExplicit: free, stopGraceMs: free, healthCheck: free, imageHealthCheck: free,
   onPartition: free, onNodeLoss: free, backup: free, replication: free, noReplication: free, noBackup: free,

@@ -26,16 +26,17 @@ export function expandPorts(short: string): Record<string, unknown>[] {
 const PROPAGATION = /^r?(private|shared|slave)$/;
 const MOUNT_OPTION = /^(ro|rw|z|Z|nocopy|cached|delegated|consistent)$/;
 
-/** `[SOURCE:]TARGET[:OPTIONS]`. */
-export function expandMount(short: string, at: Cursor): Record<string, unknown> {
+/** `[SOURCE:]TARGET[:OPTIONS]`. An unknown option is a warning in a file, and an error on the command line, which has no `at`. */
+export function expandMount(short: string, at?: Cursor): Record<string, unknown> {
   const parts = short.split(':');
   if (parts.length > 3 || parts.includes('')) expected('[SOURCE:]TARGET[:OPTIONS]', short);
   const [source = '', target, mode = 'rw'] = parts;
   if (target === undefined) return { type: 'volume', target: source, volume: {} };
   const options = mode.split(',');
   const unknown = options.find((option) => !MOUNT_OPTION.test(option) && !PROPAGATION.test(option));
+  if (unknown !== undefined && at === undefined) expected('a mount option such as ro', unknown);
   if (unknown !== undefined)
-    at.diagnostics.warn(
+    at?.diagnostics.warn(
       at.locate(at.path),
       `'${unknown}' is not a mount option, and has no effect under Docker either`,
     );

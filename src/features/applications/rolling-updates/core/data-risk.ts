@@ -13,6 +13,7 @@ import { LIMITS } from '#model/limits.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { withoutRememberedShares, writtenShares } from '#model/shares.ts';
 import { isAddedOwner } from '#model/task-mounts.ts';
+import { RESOURCE_FIELDS } from '#model/task-resources.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { heldSlots, histories, type Rollout } from '../model.ts';
 import { historyOf, revisionOf, specOf } from './history.ts';
@@ -21,6 +22,8 @@ import { historyOf, revisionOf, specOf } from './history.ts';
 
 /** Settings that cannot make a program store its data differently. Any other may: a variable can select a version. */
 const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
+  ...RESOURCE_FIELDS,
+  'cgroupParent',
   ...(['cpus', 'cpuset', 'memoryBytes', 'reservations', 'pidsLimit', 'shmSize', 'ulimits', 'logging'] as const),
   ...(['ports', 'expose', 'networks', 'labels', 'healthCheck', 'imageHealthCheck', 'dependsOn', 'job'] as const),
   ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs', 'oomScoreAdj'] as const),

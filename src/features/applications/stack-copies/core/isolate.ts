@@ -26,6 +26,7 @@ const KEPT_FIELDS = [
   ...(['imagePins', 'stopSignalExplicit', 'healthCheck', 'imageHealthCheck', 'service', 'secrets', 'configs'] as const),
   ...(['hostname', 'domainname', 'tmpfs', 'shmSize', 'ulimits', 'pidsLimit', 'init', 'readOnly', 'tty'] as const),
   ...(['stdinOpen', 'expose', 'extraHosts', 'dnsSearch', 'dnsOpt', 'capDrop', 'groupAdd', 'ipcShareable'] as const),
+  ...(['tmpfsVolumes', 'containerRuntime', 'cpuPeriod', 'cpuQuota', 'memswapLimit', 'storageOpt'] as const),
 ] satisfies readonly (keyof TaskSpec)[];
 
 export interface Isolation {
@@ -74,7 +75,9 @@ function whyLeftOut(spec: TaskSpec): string | undefined {
 /** Such a path holds devices, sockets or the state of the kernel, which a private layer cannot protect. */
 export const reachesMachine = (bind: Bind): boolean =>
   !isTimeZoneBind(bind) &&
-  ((isSystemPath(bind.source) && !bind.source.startsWith('/etc/')) || bindGrants(bind).includes('engine-socket'));
+  (bind.filesystem !== undefined ||
+    (isSystemPath(bind.source) && !bind.source.startsWith('/etc/')) ||
+    bindGrants(bind).includes('engine-socket'));
 
 /** The binds whose files exist only on the machine that runs the task. */
 export const localBinds = ({ binds = [] }: TaskSpec): Bind[] =>
@@ -84,8 +87,9 @@ function hostMounts(spec: TaskSpec, isolation: Isolation) {
   const elsewhere = isolation.hasFilesOf(spec) ? [] : localBinds(spec);
   const dropped = [...elsewhere, ...(spec.binds ?? []).filter(reachesMachine)];
   const [kept, shares] = [(spec.binds ?? []).filter((bind) => !dropped.includes(bind)), spec.shares ?? []];
-  const binds = kept.map(({ pinned: _pinned, propagation: _propagation, ...bind }) =>
-    isTimeZoneBind(bind) ? bind : { ...bind, readOnly: true, create: false as const },
+  const binds = kept.map(
+    ({ pinned: _pinned, propagation: _propagation, selinux: _label, recursive: _recursive, ...bind }) =>
+      isTimeZoneBind(bind) ? bind : { ...bind, readOnly: true, create: false as const },
   );
   return {
     fields: {
@@ -117,7 +121,7 @@ export function privileges(spec: TaskSpec) {
       ...lost,
       ...(hasNetAdmin ? ['cap:NET_ADMIN'] : []),
       ...missingDevices(spec.devices, []),
-      ...(spec.gpus > 0 ? ['a GPU'] : []),
+      ...(spec.gpus > 0 || spec.deviceRequests ? ['a GPU'] : []),
     ],
   };
 }

@@ -4,6 +4,7 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { Cpuset } from '#model/cpuset.ts';
+import { resourceIssues } from '#model/task-resources.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { Closed, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -31,6 +32,8 @@ export const resizeTask = defineCommand({
     const { cpuset: _, ...unpinned } = task.spec;
     const spec: TaskSpec = { ...(limits.cpus === undefined ? task.spec : unpinned), ...limits };
     if (spec.cpuset) spec.cpus = spec.cpuset.length;
+    const [conflict] = resourceIssues(spec);
+    if (conflict !== undefined) return refused('refused', `the task's ${conflict.path} ${conflict.message}`);
     for (const node of new Set(nodes)) {
       const name = peerName(c.state, node);
       const capacity = capacities[node];

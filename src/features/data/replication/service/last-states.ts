@@ -46,7 +46,7 @@ function canBeIsolated(state: ClusterState, { spec }: TaskRecord): boolean {
     (field) => spec[field] !== undefined || tasksWith(state, field).has(spec.name),
   );
   // NET_ADMIN needs no grant, and could bring its network up again.
-  const ways = [requiredGrants(spec), spec.capAdd, spec.shares, spec.devices];
+  const ways = [requiredGrants(spec), spec.capAdd, spec.shares, spec.devices, spec.deviceRequests, spec.tmpfsVolumes];
   return !hasCompanions && !spec.managed && spec.namespaces === undefined && ways.every((list) => !list?.length);
 }
 
