@@ -154,7 +154,10 @@ export class Session {
     const [due, allowed] = [allow(must), allow(may)];
     this.#atomic.push(due);
     const killsBefore = this.cluster.kills.length;
-    const result = await this.#runWithFault(input, fault);
+    const ran = await this.#runWithFault(input, fault);
+    // A command that withholds a bind's edits exits with 1, but has done all the rest.
+    const isWithheld = ran.code === 1 && ran.output.includes('nothing is delivered') && !ran.output.includes('Error:');
+    const result = isWithheld ? { ...ran, code: 0 } : ran;
     const kills = this.cluster.kills.slice(killsBefore);
     for (const kill of kills) this.log(`** ${this.#describe(kill)}`);
     const isInterrupted = result.code === null || kills.length > 0;

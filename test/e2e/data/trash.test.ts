@@ -102,6 +102,22 @@ describe.concurrent('the trash', () => {
     expect(await lab.found('app')).toEqual(['a=app app', 'b=app app']);
   });
 
+  test("gets one service's volume while the others run on, unless they use it", async () => {
+    const site = stackNamed('site');
+    const down = (services: string[], volumes: string[]) =>
+      cluster.call<StackRemoval>(2, 'POST', '/v1/stacks/site/down', { services, volumes, tasks: [] });
+    await site.up({ db: 'a', web: 'b' });
+    expect(await down(['web'], ['site_a', 'site_b'])).toMatchObject({
+      tasks: ['site-web'],
+      trash: [{ name: 'site-web' }],
+    });
+    await site.up({ db: 'a', web: 'b' });
+    expect([await site.found('db'), await site.found('web')]).toEqual([['a='], ['b=']]);
+    await ok('restore site-web --trash -y');
+    await site.up({ db: 'a', web: 'b' });
+    expect([await site.found('db'), await site.found('web')]).toEqual([['a='], ['b=web']]);
+  });
+
   test("does not leave a renamed service's outdated copy to the next up", async () => {
     const wiki = stackNamed('wiki');
     await wiki.up({ old: 'a' });

@@ -233,14 +233,15 @@ describe('up', () => {
     expect(() => keepDeployed(state, [OWNER, { ...DB, group: 'owner' }], ['db'])).toThrow('cannot stay as it is');
   });
 
-  it('--no-start runs neither a new nor a finished service, and -t reaches a replaced one', () => {
+  it('--no-start leaves only unchanged services running, and -t reaches a replaced one', () => {
     const { state, deploy, task, place, finish } = cluster();
-    deploy([service('job'), service('web')]);
-    for (const name of ['job', 'web']) place(name);
+    deploy([service('job'), service('web'), service('same', { user: 'changed' })]);
+    for (const name of ['job', 'web', 'same']) place(name);
     finish('job');
-    const specs = ['job', 'web', 'new'].map((name) => service(name, { user: 'changed' }));
+    const specs = ['job', 'web', 'same', 'new'].map((name) => service(name, { user: 'changed' }));
     deploy(specs, { keepStopped: notToStart(state, specs), graceMs: 1000 });
     expect(specs.map(({ name }) => `${task(name).spec.user} ${task(name).desired}`)).toEqual([
+      'changed stopped',
       'changed stopped',
       'changed running',
       'changed stopped',
@@ -257,6 +258,9 @@ describe('up', () => {
     expect(awaited()).toEqual([]);
     run(desire(task('web').id, 'running', true));
     expect(awaited()).toEqual(dependsOn);
+    // As in Docker, a restart does not wait for a service that was stopped.
+    run(desire(task('db').id, 'stopped'));
+    expect(awaited()).toEqual([]);
   });
 
   it('--scale replaces the number in the file, and names what is wrong', () => {

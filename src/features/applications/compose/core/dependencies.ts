@@ -43,6 +43,12 @@ function obstacleOf(facts: Facts, task: TaskRecord | undefined, condition: keyof
   return task.slots.every(({ state }) => state.kind === 'finished') ? 'has exited' : undefined;
 }
 
+/** As in Docker, a restart waits for no service that was stopped or removed. A job still has to have completed. */
+function holdsUpRestart(state: ClusterState, { task, condition }: Dependency): boolean {
+  const other = taskNamed(state, task);
+  return other !== undefined && (other.desired === 'running' || condition === 'completed');
+}
+
 /** Whether a replica of the task's latest version is unhealthy, and is left running. */
 export const isUnhealthy = (facts: Facts, task: TaskRecord): boolean =>
   task.slots.some(({ slot, state, generation }) => {
@@ -106,6 +112,6 @@ export function dependenciesToAwait(
     .some((decision) => decision.slot === slot && decision.what === 'closed');
   // `compose rm` may have removed a dependency since the deployment.
   const isRestart = task.decisions[order]?.what === 'restarted';
-  if (order >= 0 && !hasMoved && !isRecovery) return all.filter((one) => !isRestart || state.taskNames.has(one.task));
+  if (order >= 0 && !hasMoved && !isRecovery) return all.filter((one) => !isRestart || holdsUpRestart(state, one));
   return all.filter(({ task: name, condition }) => condition === 'completed' && state.taskNames.has(name));
 }
