@@ -60,6 +60,16 @@ export const scripts: Story = {
       prints: 'app\napp db',
     },
     {
+      name: 'scale starts a stopped service',
+      script: 'quiet stop app; quiet scale app=2; compose ps -q app | wc -l; quiet scale app=1',
+      prints: '2',
+    },
+    {
+      name: 'config -o writes a file',
+      script: 'compose config -o merged.yaml; compose -f merged.yaml config --services | sort | xargs',
+      prints: 'app db',
+    },
+    {
       name: 'up --no-start leaves a service stopped that it replaces',
       script: `LEVEL=2 quiet up --no-start; soon app running; quiet start; inside db 'echo $LEVEL'; quiet down`,
       prints: 'app\n2',

@@ -37,8 +37,6 @@ const UNSUPPORTED_FLAGS: Readonly<Record<string, Readonly<Record<string, string>
     '--no-interpolate': DOCKER_CONFIG,
     '--no-normalize': DOCKER_CONFIG,
     '--no-path-resolution': DOCKER_CONFIG,
-    '--output <file>': 'redirect its output to the file',
-    '-o <file>': 'redirect its output to the file',
     '--resolve-image-digests': PINNED,
     '--variables': DOCKER_CONFIG,
   },

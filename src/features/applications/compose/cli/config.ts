@@ -1,3 +1,4 @@
+import { writeFile } from 'node:fs/promises';
 import { type Command, Option } from 'commander';
 import { stringify } from 'yaml';
 import { ApiClient, resolveTarget } from '#client/api-client.ts';
@@ -20,6 +21,7 @@ export function configCommand(compose: Command): void {
     .command('config [service...]')
     .description('print the merged project in long form; needs no peer')
     .addOption(new Option('--format <format>', 'output format').choices(['yaml', 'json']).default('yaml'))
+    .option('-o, --output <file>', 'write the project to this file')
     .option('-q, --quiet', 'only validate');
   for (const name of Object.keys(LISTS)) command.option(`--${name}`, `only the names of its ${name}`);
   command.action(async (services: string[], flags: Record<string, unknown>) => {
@@ -28,8 +30,15 @@ export function configCommand(compose: Command): void {
     printWarnings([...project.diagnostics.warnings]);
     if (flags.quiet) return;
     const list = Object.entries(LISTS).find(([name]) => flags[name])?.[1];
-    if (list) for (const name of new Set(list(project))) print(name);
-    else if (flags.format === 'json') print(JSON.stringify(renderProject(project.model, false), null, 2));
-    else print(stringify(renderProject(project.model, true), { lineWidth: 0, compat: 'yaml-1.1' }).slice(0, -1));
+    if (list) {
+      for (const name of new Set(list(project))) print(name);
+      return;
+    }
+    const text =
+      flags.format === 'json'
+        ? JSON.stringify(renderProject(project.model, false), null, 2)
+        : stringify(renderProject(project.model, true), { lineWidth: 0, compat: 'yaml-1.1' }).slice(0, -1);
+    if (typeof flags.output === 'string') await writeFile(flags.output, `${text}\n`);
+    else print(text);
   });
 }

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, pairs } from '#terminal/command.ts';
 import { Poll } from '#terminal/poll.ts';
-import { fetchServices, loadOptions, projectName } from './project.ts';
+import { fetchServices, loadOptions, projectName, stackRoute } from './project.ts';
 import { waitForStack } from './wait.ts';
 
 const APPLY_POLL_MS = 50;
@@ -11,9 +11,9 @@ const APPLY_TIMEOUT_MS = 10_000;
 export function scaleCommand(compose: Command): void {
   const command = compose
     .command('scale <service=replicas...>')
-    .description('change the number of replicas of deployed services, until the next up')
-    .option('--no-deps', 'accepted for compatibility: other services are never started');
-  clientAction(command, async (client, texts: string[]) => {
+    .description('change the number of replicas of deployed services until the next up, and start stopped ones')
+    .option('--no-deps', 'do not start the services that they depend on');
+  clientAction(command, async (client, texts: string[], { deps }: { deps: boolean }) => {
     const wanted = pairs('scale', texts);
     for (const [service, count] of Object.entries(wanted))
       if (!/^\d{1,6}$/.test(count))
@@ -27,10 +27,15 @@ export function scaleCommand(compose: Command): void {
     // The change is committed, but this peer may not have applied it yet.
     for (const poll = new Poll(APPLY_POLL_MS, APPLY_TIMEOUT_MS); !poll.isOverdue; await poll.pause())
       if ((await fetch()).every(({ service, slots }) => slots.length === Number(wanted[service]))) break;
+    const stopped = tasks.filter(({ desired, service }) => desired === 'stopped' && Number(wanted[service]) > 0);
+    if (!deps) for (const { id } of stopped) await client.json('POST', `/v1/tasks/${id}/start`, {});
+    else if (stopped.length > 0)
+      await client.json('POST', `${stackRoute(stack)}/start`, { services: stopped.map(({ service }) => service) });
+    const running = tasks.filter((task) => task.desired === 'running' || stopped.includes(task));
     await waitForStack(
       client,
       stack,
-      tasks.filter(({ desired }) => desired === 'running').map(({ name }) => name),
+      running.map(({ name }) => name),
     );
   });
 }
