@@ -6,6 +6,7 @@ import { backupsMain } from './backups/main.ts';
 import { runCampaign } from './campaign.ts';
 import { commandsMain } from './commands/main.ts';
 import { damageMain } from './damage/main.ts';
+import { dockerMain } from './docker/main.ts';
 import { playRows, ROWS } from './few-machines.ts';
 import { loadMain } from './load.ts';
 import { number, oneOf } from './options.ts';
@@ -24,6 +25,7 @@ export const CAMPAIGN_USAGE = `usage: npm run campaign -- [options]
   backups            instead: the backup after a power cut must equal the volume; see 'backups --help'
   commands           instead: random sequences of a user's commands must lose no write; see 'commands --help'
   year               instead: an owner's commands and faults together, and whether status is right; see 'year --help'
+  docker             instead: an owner's steps under Docker Compose and task-org, compared; see 'docker --help'
   load               instead: saturated CPUs and a lossy network must disturb nothing; see 'load --help'
   --kills N          of agent, boot, both, engine, host, leader in turn (default ${DEFAULTS.kills})
   --partitions N     cut, half, ring, one-way, flapping in turn (default ${DEFAULTS.partitions})
@@ -58,6 +60,7 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
     if (argv[0] === 'backups') return await backupsMain(argv.slice(1), out, err);
     if (argv[0] === 'commands') return await commandsMain(argv.slice(1), out, err);
     if (argv[0] === 'year') return await yearMain(argv.slice(1), out, err);
+    if (argv[0] === 'docker') return await dockerMain(argv.slice(1), out, err);
     if (argv[0] === 'load') return await loadMain(argv.slice(1), out, err);
     const { values } = parseArgs({
       args: [...argv],

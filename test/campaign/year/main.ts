@@ -1,9 +1,7 @@
-import { existsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { dirname, join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { peerProgram } from '#chaos/scenario/peer-command.ts';
-import { number, oneOf } from '../options.ts';
+import { distDirectory, number, oneOf } from '../options.ts';
 import { runYear, type YearReport } from './campaign.ts';
 import { FAULTS, KINDS } from './schedule.ts';
 
@@ -57,9 +55,7 @@ export async function yearMain(args: readonly string[], out: Print, err: Print):
     return 0;
   }
   const { seed, prefix, subnet, keep } = values;
-  const dist = resolve(values.dist ?? dirname(peerProgram()));
-  if (!existsSync(join(dist, 'task-org.js')))
-    throw new Error(`--dist: ${dist} has no task-org.js; name a build's dist directory`);
+  const dist = distDirectory(values.dist);
   err(`  seed ${seed}`);
   const report = await runYear({
     ...{ seed, prefix, subnet, keep, dist },
