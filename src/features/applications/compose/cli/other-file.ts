@@ -35,7 +35,10 @@ export async function originOf(client: ApiClient, name: string): Promise<Origin 
   const stack = await client.get<StackDetail>(stackRoute(name)).catch(ignoreNotFound);
   if (stack?.copyOf !== undefined) return undefined;
   if (stack !== undefined) return { source: stack.source, services: stack.tasks.filter(({ service }) => service) };
-  if ((await projectVolumes(client, name)).length === 0) return undefined;
+  return (await projectVolumes(client, name)).length === 0 ? undefined : await storedOrigin(client, name);
+}
+
+async function storedOrigin(client: ApiClient, name: string): Promise<Origin | undefined> {
   const stored = (await fetchProject(client, name)).project;
   const project = unlessInvalid(() => loadProject(storedOptions(name, stored)));
   if (project === undefined) return undefined;
@@ -70,9 +73,14 @@ async function findOtherOrigin(client: ApiClient, project: Project) {
   const machines = await otherMachines(client, project);
   if (machines.length > 0)
     return { problem: `${from} on ${machines.join(', ')}, and never from this machine`, isOnOtherMachine: true };
-  const isRelated =
-    origin.source.split(',').some((path) => files.includes(path)) || commonServices(project, name, origin).length > 0;
-  return isRelated ? undefined : { problem: `${from}, which has nothing in common with ${files.join(', ')}` };
+  const hasCommonService = (other: Origin | undefined): boolean =>
+    other !== undefined && commonServices(project, name, other).length > 0;
+  if (origin.source.split(',').some((path) => files.includes(path)) || hasCommonService(origin)) return undefined;
+  // `down` may have removed the common services, and left the others.
+  const stored = await storedOrigin(client, name).catch(ignoreUnavailable);
+  return hasCommonService(stored)
+    ? undefined
+    : { problem: `${from}, which has nothing in common with ${files.join(', ')}` };
 }
 
 export const describeOtherFile = async (client: ApiClient, project: Project): Promise<string | undefined> =>
