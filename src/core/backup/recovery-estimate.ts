@@ -9,7 +9,7 @@ import { termsOf } from '../lease/terms.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { membersOf } from '../state/groups.ts';
 import { overloadLeaseMs } from '../state/restart-leases.ts';
-import { isAddressHolder } from '../state/short-lease.ts';
+import { needsNoData } from '../state/short-lease.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Estimates what the loss of a slot's machine would mean: how many copies remain, and how long recovery takes.
@@ -33,7 +33,7 @@ export const copiesStored = (
 export function leaseWaitMs(state: ClusterState, task: TaskRecord, slot: number): number {
   if (!isExclusive(task.spec)) return 0;
   const record = task.slots[slot];
-  const isLossless = isAddressHolder(task) || dataLocation(state, task, record).kind === 'replicated';
+  const isLossless = needsNoData(state, task) || dataLocation(state, task, record).kind === 'replicated';
   const shortMs = isLossless ? record?.shortLeaseMs : undefined;
   const overloadMs = record?.state.kind === 'assigned' ? overloadLeaseMs(state, record.state.node) : 0;
   return Math.max(overloadMs, shortMs ?? termsOf(state.cluster).leaseMs);

@@ -1,7 +1,7 @@
 import type { NodeId } from '#model/ids.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { dataLocation } from '../state/data-location.ts';
-import { isAddressHolder } from '../state/short-lease.ts';
+import { needsNoData } from '../state/short-lease.ts';
 import type { Pass } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
@@ -39,7 +39,7 @@ export function mayCloseAt(pass: Pass, key: LeaseKey, node: NodeId): number {
 /** Whether a successor could start now without data loss. Only then does a short lease allow an earlier close. */
 function hasOtherCopy({ master, ctx, now }: Pass, key: LeaseKey): boolean {
   const task = ctx.state.tasks.get(key.taskId);
-  if (task !== undefined && isAddressHolder(task)) return true;
+  if (task !== undefined && needsNoData(ctx.state, task)) return true;
   const data = task && dataLocation(ctx.state, task, task.slots[key.slot]);
   const isUsable = (node: NodeId): boolean =>
     master.condition(ctx, node, now).kind !== 'lost' && ctx.state.peers.get(node)?.availability === 'active';

@@ -3,6 +3,7 @@ import { formatDuration } from '#model/human-units.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
+import { canFence } from '../scheduling/filters.ts';
 import { SAVED_VERSION } from '../backup/record-saved.ts';
 import { lastHolder } from '../state/apply-slots.ts';
 import { dataLocation } from '../state/data-location.ts';
@@ -41,7 +42,7 @@ export function updateUnseenNodes(master: MasterState, ctx: MasterContext, now: 
 function isReady(master: MasterState, ctx: MasterContext, { spec }: TaskRecord, node: NodeId): boolean {
   const candidate = master.fleet.candidate(ctx, node);
   if (candidate === undefined || !candidate.runtimes.includes(spec.runtime)) return false;
-  return !isExclusive(spec) || candidate.canFence || candidate.canFenceProcesses === true;
+  return !isExclusive(spec) || canFence(candidate, spec);
 }
 
 /**

@@ -12,6 +12,7 @@ import { peerName } from '../state/peer-name.ts';
 import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
+import { canFence } from '../scheduling/filters.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import { withGroups, withRunningMembers } from './groups.ts';
 import { withHostPaths } from './host-paths.ts';
@@ -71,8 +72,22 @@ export function mayReplicate(view: Pick<ClusterView, 'state' | 'facts' | 'isAliv
   const able = candidates.filter(({ canReplicate }) => canReplicate === true);
   if (able.length === 0) return false;
   if (able.length === candidates.length) return true;
-  return spec.onNodeLoss !== 'wait' && spec.runsWith === undefined && whyNeverPlaced(view, spec) === undefined;
+  return choosesItsMachine(spec) && whyNeverPlaced(view, spec) === undefined;
 }
+
+/** Whether an exclusive task would find a machine that can stop it in time. True while no machine has reported that it cannot. */
+export function mayFence(view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>, spec: TaskSpec): boolean {
+  const { candidates } = placeable(view, { fleet: createFleet(), isReachable: view.isAlive });
+  const withRuntime = candidates.filter(({ runtimes }) => runtimes.includes(spec.runtime));
+  const able = withRuntime.filter((candidate) => canFence(candidate, spec));
+  if (able.length === withRuntime.length) return true;
+  if (able.length === 0 || !choosesItsMachine(spec)) return false;
+  const isPlaced = (one: TaskSpec): boolean => whyNeverPlaced(view, one) === undefined;
+  return isPlaced(spec) || !isPlaced({ ...spec, onPartition: 'keep' });
+}
+
+/** False if host paths, devices or another task decide where it runs. */
+const choosesItsMachine = (spec: TaskSpec): boolean => spec.onNodeLoss !== 'wait' && spec.runsWith === undefined;
 
 /** Unreserved resources. Negative on a machine that has shrunk or is overcommitted. */
 export const freeOn = ({ cpus, memoryBytes, gpus, used }: Candidate) => ({

@@ -102,12 +102,13 @@ const runtime: Filter = {
   summary: (slot, one) => `${verb(one, 'has', 'have')} no ${slot.spec.runtime} runtime${ownerHint(slot.spec)}`,
 };
 
+/** Whether the machine can stop a replica of this task when its lease ends. */
+export const canFence = (machine: Pick<Candidate, 'canFence' | 'canFenceProcesses'>, spec: TaskSpec): boolean =>
+  machine.canFence || (spec.runtime === 'process' && machine.canFenceProcesses === true);
+
 const fence: Filter = {
   name: 'fence',
-  passes: (slot, { candidate }) =>
-    candidate.canFence ||
-    !isExclusive(slot.spec) ||
-    (slot.spec.runtime === 'process' && candidate.canFenceProcesses === true),
+  passes: ({ spec }, { candidate }) => !isExclusive(spec) || canFence(candidate, spec),
   reason: () => 'cannot guarantee to stop a replica in time (its self-test failed), which onPartition: stop needs',
   summary: (_slot, one) => `${verb(one, 'has', 'have')} failed the self-test that onPartition: stop needs`,
 };

@@ -1,5 +1,8 @@
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
+import { writesSharedStorage } from '#model/shares.ts';
+import { ownDataVolumes } from '#model/task-mounts.ts';
+import { isExclusive } from '#model/task-spec.ts';
 import { groupOwner } from './groups.ts';
 import type { ClusterState } from './types.ts';
 
@@ -12,7 +15,25 @@ export const SHORT_LEASE_MS = 2000;
 const ADDRESS_EXTENSION_MS = 1300;
 
 /** Whether the task only holds the cluster's address. It has no state, so any machine can take over without loss. */
-export const isAddressHolder = ({ spec }: TaskRecord): boolean => spec.managed === true && spec.address !== undefined;
+const isAddressHolder = ({ spec }: TaskRecord): boolean => spec.managed === true && spec.address !== undefined;
+
+/** The version from which a container without data has a short lease. */
+const STATELESS_VERSION = 15;
+
+/** Whether it is a container that any machine can start afresh, as a worker is. */
+const isStateless = ({ spec, imageVolumes }: TaskRecord): boolean =>
+  spec.runtime === 'docker' &&
+  spec.backup === undefined &&
+  spec.group === undefined &&
+  spec.address === undefined &&
+  imageVolumes === undefined &&
+  ownDataVolumes(spec).length === 0 &&
+  !spec.oneOff &&
+  !writesSharedStorage(spec);
+
+/** Whether a successor needs nothing from the machine of its predecessor. */
+export const needsNoData = (state: ClusterState, task: TaskRecord): boolean =>
+  isAddressHolder(task) || (isExclusive(task.spec) && isStateless(task) && clusterSupports(state, STATELESS_VERSION));
 
 /** For the record of a slot's next generation. Replication, and so `shortLeaseMs`, exists since records version 9. */
 export function shortLeaseFor(
@@ -22,7 +43,7 @@ export function shortLeaseFor(
 ): Pick<SlotRecord, 'shortLeaseMs' | 'addressExtensionMs'> {
   const { replication, onNodeLoss } = (groupOwner(state, task.spec) ?? task).spec;
   const isCurrent = clusterSupports(state, 11);
-  const losesNothing = replication !== undefined || (isCurrent && isAddressHolder(task));
+  const losesNothing = replication !== undefined || (isCurrent && needsNoData(state, task));
   // A length that the user has configured holds for every task.
   const isShort = losesNothing && onNodeLoss !== 'wait' && state.cluster?.lease === undefined;
   const hasAddress = task.spec.address !== undefined;

@@ -17,6 +17,7 @@ import { parseTaskDocument } from '#model/task-document.ts';
 import { memoryWarnings } from '#model/task-document-warnings.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow, untilApplied } from './context.ts';
+import { withDefaultExclusivity } from './default-exclusive.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
 import { removeWithData } from './move-to-trash.ts';
@@ -57,12 +58,16 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
   const current = before ?? taskNamed(state, parsed.spec.name)?.spec;
   const withPorts = withDefaultPortAddress(state, parsed.spec, before, ctx.enginePortAddress);
   const withSocket = withDefaultSocketView(ctx.driver.peer, withPorts, current);
-  const spec = withDefaultReplication(ctx.driver.clusterView(), withSocket, document, current);
+  const view = ctx.driver.clusterView();
+  const withData = withDefaultReplication(view, withSocket, document, current);
+  const spec = withDefaultExclusivity(view, withData, document, current);
   const released = withoutExplicitSignal(spec);
   if (!clusterSupports(state, 8)) return released;
   const admitted = ctx.admit(spec);
   const earlier = id === undefined ? undefined : state.tasks.get(taskId(id));
-  if (earlier !== undefined && sameValue(withoutPins(earlier.spec), released)) return released;
+  const asBefore = [released, withoutExplicitSignal(withData)];
+  const unchanged = earlier && asBefore.find((one) => sameValue(withoutPins(earlier.spec), one));
+  if (unchanged !== undefined) return unchanged;
   return withDefaultRetention(state, admitted, document);
 }
 

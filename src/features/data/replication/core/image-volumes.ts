@@ -48,11 +48,14 @@ export const protectImageVolumes = defineCommand({
     const spec: TaskSpec = { ...task.spec, backup, ...(replication && { replication }), onPartition: 'stop' };
     const refusal = replicationRefusal(spec) ?? checkDataSetLimit(state, spec);
     if (refusal !== undefined) return refusal;
+    // The machine that proposes this does not start its replica, so nothing needs to wait for that lease.
+    const hasNoLease = ({ state: now }: SlotRecord): boolean =>
+      !isExclusive(task.spec) || (now.kind === 'assigned' && now.node === change.by);
     const slots = task.slots.map(
-      ({ slot }): SlotRecord => ({
-        slot,
+      (one): SlotRecord => ({
+        slot: one.slot,
         generation: { epoch: state.cluster?.epoch ?? 0, g: change.index },
-        state: { ...newSlotState(state), ...(!isExclusive(task.spec) && { neverHeld: true }) },
+        state: { ...newSlotState(state), ...(hasNoLease(one) && { neverHeld: true }) },
       }),
     );
     putTask(change, task, { ...task, spec, specVersion: nextSpecVersion(task), imageVolumes: volumes, slots });
