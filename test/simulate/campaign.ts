@@ -38,6 +38,7 @@ const JOINS = { mixed: 2, given: 1 };
 
 const ROLLBACK_SHARE = 0.3;
 const DEGRADED_SHARE = 0.2;
+const WAITING_SHARE = 0.15;
 /** In these seeds, starts cost CPU time, delay the agent and are paced. */
 const SMALL_MACHINES_SHARE = 0.2;
 const SMALL_MACHINE = { cores: 1, engineMs: 100, warmUpMs: 100, stallMsPerJob: 200 };
@@ -61,6 +62,8 @@ export interface CampaignOptions {
   readonly rollback?: boolean;
   /** Exclusive tasks with data have replicated volumes, and so short leases. */
   readonly replicated?: boolean;
+  /** The share of exclusive tasks that wait for their machine, and so get unlimited leases. */
+  readonly waitingShare?: number;
   /** Some machines are behind NAT; see `natOf`. */
   readonly nat?: boolean;
   /** The cluster has a tie-breaker, whose store has faults too. */
@@ -153,7 +156,13 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
   if (createRng(`${options.seed}/cpu`).next() < SMALL_MACHINES_SHARE)
     for (const m of world.machines) m.engine.cpu = new SimCpu(m, SMALL_MACHINE);
   formCluster(world);
-  const adapt = options.replicated ? replicated : (spec: TaskSpec) => spec;
+  const { waitingShare = WAITING_SHARE } = options;
+  const waiting = createRng(`${options.seed}/waiting`);
+  const adapt = (spec: TaskSpec): TaskSpec => {
+    const waits = isExclusive(spec) && waiting.next() < waitingShare;
+    const one: TaskSpec = waits ? { ...spec, onNodeLoss: 'wait' } : spec;
+    return options.replicated ? replicated(one) : one;
+  };
   keepVolumeRecords(world, DEGRADED_SHARE);
   for (let i = 0; i < options.tasks; i++)
     world.submit(
@@ -171,6 +180,7 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
     const at = rng.pick(world.machines.filter((m) => m.up));
     if (at && rng.next() < 0.5) submitOne(world, rng, at, submitted++, adapt);
     else if (at && (rng.next() > CHOICES || !chooseBackup(world, rng, at))) changeOne(world, rng, at);
+    if (at && waiting.next() < waitingShare / 2) toggleWaiting(world, waiting, at);
   };
   const lossAt = rng.int(2, LOSS_EVERY - 1);
   for (let round = 0; world.now < end; round++) {
@@ -286,6 +296,14 @@ function settle(world: World, what: string): void {
     'progress',
     `${what}: not whole ${limitMs} ms after the faults stopped (at ${world.now}): ${unsettled(world)}; ${peers}; ${waiting}`,
   );
+}
+
+/** Lets an exclusive task wait for its machine, or fail over again. */
+function toggleWaiting(world: World, rng: Rng, at: Machine): void {
+  const task = rng.pick([...(at.peer?.state().tasks.values() ?? [])].filter(({ spec }) => isExclusive(spec)));
+  if (task === undefined) return;
+  const onNodeLoss = task.spec.onNodeLoss === 'wait' ? 'reschedule' : 'wait';
+  world.propose(at, { type: 'task.update', taskId: task.id, spec: { ...task.spec, onNodeLoss } });
 }
 
 /** Removes, stops, starts or restarts some task. Keeps a few, so that there is something to fail. */

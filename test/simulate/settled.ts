@@ -45,6 +45,7 @@ function notRunning(world: World, peer: Peer): string | undefined {
     for (const slot of task.slots) {
       if (slot.state.kind === 'finished' || slot.state.kind === 'failed') continue;
       if (slot.state.kind !== 'assigned') return `${task.id}/${slot.slot} is ${slot.state.kind}`;
+      if (task.spec.onNodeLoss === 'wait' && !world.machine(slot.state.node).powered) continue;
       wanted += 1;
       let runs = false;
       for (const c of world.machine(slot.state.node).replicas.values())

@@ -21,6 +21,11 @@ describe('random faults', () => {
     expect(result.tally.crashes + result.tally.cuts + result.tally.agentCrashes).toBeGreaterThan(3);
   });
 
+  test('every invariant holds when most exclusive tasks have unlimited leases', () => {
+    const result = runCampaign(options('unlimited', { machines: 3, faultEveryMs: 3000, waitingShare: 0.9 }));
+    expect(result.exclusiveRuns).toBeGreaterThan(3);
+  });
+
   test('a seed replays event by event, effect by effect; another seed is another run', () => {
     const first = runCampaign(options('replay', { machines: 5 }));
     expect(runCampaign(options('replay', { machines: 5 }))).toEqual(first);

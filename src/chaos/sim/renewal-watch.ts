@@ -1,5 +1,7 @@
 import type { PeerEvent } from '#core/peer/types.ts';
 import { extendedLeaseMs } from '#core/state/restart-leases.ts';
+import { unlimitedLeasesOf } from '#core/state/unlimited-leases.ts';
+import { NO_DEADLINE } from '#model/boot-protocol.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import type { Machine } from './machine.ts';
 
@@ -29,6 +31,7 @@ export class RenewalWatch {
   check(event: PeerEvent | undefined, deadline: number): void {
     if (event?.type !== 'message' || event.channel !== 'lease' || event.message.type !== 'lease-ack') return;
     const { config, id, peer } = this.#machine;
+    if (deadline >= NO_DEADLINE && peer && unlimitedLeasesOf(peer.state(), id).length > 0) return;
     const { clockRateError } = config.lease;
     const leaseMs = Math.max(config.lease.leaseMs, peer ? extendedLeaseMs(peer.state(), id) : 0);
     const sentAt = this.#sentAt.get(event.message.seq);

@@ -4,6 +4,7 @@ import type { LeaseTerms } from '#model/records.ts';
 import { dropOldest } from '../drop-oldest.ts';
 import { hasGroupMovedFrom } from '../state/groups.ts';
 import type { ClusterState } from '../state/types.ts';
+import { unlimitedHolders } from '../state/unlimited-leases.ts';
 import { granterWaitMs, LEASES_PER_RENEWAL, leaseText, shortLeaseMsOf, slotRecord, slotText } from './keys.ts';
 import type { RestartEnds } from './restart-ends.ts';
 import { asGranter, shortened } from './terms.ts';
@@ -69,7 +70,7 @@ export interface GranterDeps {
   readonly leading: () => Term | null;
   /** Whether the master's log holds an assignment of this slot beyond the applied index. */
   readonly pendingAssign: (slot: SlotKey) => boolean;
-  /** Deadline of a lease of this slot that this machine holds without a renewal (single-machine.ts). */
+  /** Deadline of a lease of this slot that this machine holds without a renewal (unlimited.ts). */
   readonly heldHereUntil?: (slot: SlotKey) => MonoMs | undefined;
   readonly extensions?: Pick<RestartEnds, 'covering' | 'until'>;
   /** The length of the generation's short lease in the applied records; undefined for an ordinary lease. */
@@ -195,9 +196,12 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     const acked: LeaseKey[] = [];
     const refused: LeaseKey[] = [...pending.message.released];
     const short: ShortLease[] = [];
+    const unlimitedOn = unlimitedHolders(state);
     for (const key of pending.message.leases.slice(0, LEASES_PER_RENEWAL)) {
       const leaseMs = shortLeaseMsOf(state, key);
-      if (!grantable(pending.from, key, state)) refused.push(key);
+      const task = state.tasks.get(key.taskId);
+      const holder = (task && unlimitedOn(task, key.slot)) ?? pending.from;
+      if (holder !== pending.from || !grantable(pending.from, key, state)) refused.push(key);
       else if (leaseMs === undefined) acked.push(key);
       else short.push({ ...key, leaseMs });
     }

@@ -1,6 +1,7 @@
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { isExclusive } from '#model/task-spec.ts';
+import { describeUnlimitedLease, unlimitedHolders } from '../state/unlimited-leases.ts';
 import { slotText } from '../lease/keys.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
 import { lastHolder, nextGeneration } from '../state/apply-slots.ts';
@@ -187,6 +188,18 @@ function leftBehind(ctx: MasterContext, { task, slot }: PendingPlacement, to: No
 function proposePlacement(pass: Pass, item: PendingPlacement, result: Extract<Placement, { ok: true }>): void {
   const { master, ctx, now, out } = pass;
   const { task, slot, need } = item;
+  const holder = item.dry || !isExclusive(task.spec) ? undefined : unlimitedHolders(ctx.state)(task, slot.slot);
+  if (holder !== undefined) {
+    master.fleet.discardReservation(result.node);
+    if (result.victims) master.capacityFreed = true;
+    const isAway = master.condition(ctx, holder, now).kind !== 'ok';
+    waitFor(
+      master,
+      item,
+      isAway ? describeUnlimitedLease(ctx.state, holder) : 'waits until its old replica has stopped',
+    );
+    return;
+  }
   // The scheduler counted the group's members too, but they are assigned after their owner.
   if (membersOf(ctx.state, task.spec.name).length > 0) master.fleet.discardReservation(result.node);
   // A machine that shuts down stops its replicas together, so their moves must not wait for each other.

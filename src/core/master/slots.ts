@@ -12,6 +12,7 @@ import type { MoveCause } from '#model/cause.ts';
 import { closeCause, type Explanation, explainMove } from '../state/causes.ts';
 import { isShuttingDown } from '../state/shutdown.ts';
 import type { ClusterState } from '../state/types.ts';
+import { cannotFailOver, describeUnlimitedLease, unlimitedHolders } from '../state/unlimited-leases.ts';
 
 // Decides what one slot (a numbered instance of a task) needs; `tasks.ts` acts on the result. `g` is the slot's
 // generation, the number of its current assignment. An exclusive slot never gets g+1 while a lease of g may be valid.
@@ -154,10 +155,16 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
     exclusive || (view.task.spec.backup !== undefined && only === 'if-placeable')
       ? { kind: 'fence', reason, cause, about: node, close: true, only, drain }
       : { kind: 'place', reason, cause, about: node, close: true, drain };
-  const lost = (why: Explanation, mayReturn: boolean): Need =>
-    view.task.spec.onNodeLoss === 'wait' && mayReturn
-      ? { kind: 'wait', reason: `${why.reason}; the task waits for it (onNodeLoss: wait)` }
-      : (adopt(view, why, node, true) ?? move(why, 'always'));
+  const lost = (why: Explanation, mayReturn: boolean): Need => {
+    if (view.task.spec.onNodeLoss === 'wait' && mayReturn)
+      return { kind: 'wait', reason: `${why.reason}; the task waits for it (onNodeLoss: wait)` };
+    if (unlimitedHolders(view.state)(view.task, view.slot.slot) !== node)
+      return adopt(view, why, node, true) ?? move(why, 'always');
+    const wait = cannotFailOver(view.state, view.task.spec)
+      ? 'the task waits for it'
+      : describeUnlimitedLease(view.state, node);
+    return { kind: 'wait', reason: `${why.reason}; ${wait}` };
+  };
   if (view.unrenewed) return lost(because('unrenewed'), true);
   if (condition.kind === 'lost') {
     const need = lost(because('lost', condition.why), !condition.removed);

@@ -45,7 +45,7 @@ export interface LeaderRole {
   inFlight(): number;
 }
 
-/** `ledTerm`: the term in which this peer is leader now, or null. `heldHereUntil`: see lease/single-machine.ts. */
+/** `ledTerm`: the term in which this peer is leader now, or null. `heldHereUntil`: see lease/unlimited.ts. */
 export function createLeaderRole(
   self: NodeId,
   config: PeerConfig,

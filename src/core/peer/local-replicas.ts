@@ -9,9 +9,9 @@ import { isExclusive } from '#model/task-spec.ts';
 import type { Orders } from '../caretaker/types.ts';
 import { createLeaseHolder, type HolderEffect } from '../lease/holder.ts';
 import { leaseText } from '../lease/keys.ts';
-import { withSingleMachineLeases } from '../lease/single-machine.ts';
 import { termsOf } from '../lease/terms.ts';
 import type { LeaseDeadline, LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
+import { withUnlimitedLeases } from '../lease/unlimited.ts';
 import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEffect, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
@@ -76,8 +76,10 @@ export interface LocalReplicas {
   extend(keys: readonly LeaseKey[], deadline: MonoMs, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   isExtended(): boolean;
   hasAdoptedDeadline(now: MonoMs): boolean;
-  /** See lease/single-machine.ts. */
+  /** For this and the next two, see lease/unlimited.ts. */
   heldUntil(slot: SlotKey): MonoMs | undefined;
+  allowUnlimited(keys: readonly LeaseKey[]): void;
+  isUnlimited(slot: SlotKey): boolean;
   tick(now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   nextWake(): MonoMs | undefined;
   facts(): ReplicaFact[];
@@ -114,7 +116,7 @@ function hasLeftCluster(state: ClusterState, id: TaskId): boolean {
 export function createLocalReplicas(options: LocalReplicasOptions): LocalReplicas {
   const { self } = options;
   const reconcile = createReconcile({}, options.seed);
-  const holder = withSingleMachineLeases(
+  const holder = withUnlimitedLeases(
     createLeaseHolder(options.config.lease, { firstSeq: options.incarnation * SEQS_PER_INCARNATION }),
     { self, config: options.config.lease, isOnlyVoter: options.isOnlyVoter },
   );
@@ -132,8 +134,9 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
   const isUpgraded = (): boolean => records !== undefined && clusterSupports(records, 8);
   const canReport = (): boolean => current && isUpgraded();
   let ranAlone = false;
-  let claims = '';
-  let leaseKeys = '';
+  /** Undefined at first, so that the holder also learns that none of its adopted leases is wanted. */
+  let claims: string | undefined;
+  let leaseKeys: string | undefined;
   let claimed: readonly LeaseKey[] = [];
   /** Reconciliation has run since its lease keys were last read. */
   let stepped = false;
@@ -310,6 +313,8 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     isExtended: holder.isExtended,
     hasAdoptedDeadline: holder.hasAdoptedDeadline,
     heldUntil: holder.heldUntil,
+    allowUnlimited: holder.allowUnlimited,
+    isUnlimited: holder.isUnlimited,
     setIncarnation: (incarnation) => holder.skipTo(incarnation * SEQS_PER_INCARNATION),
     setLeader: (leader, at, wallAt) =>
       turn(at, wallAt, () => {

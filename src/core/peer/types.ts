@@ -54,6 +54,8 @@ export interface ClientProposal {
 export type DepartureKind = Maintenance | 'leave';
 /** `extended`: those of a restart lease. */
 export type DeadlineKind = 'extended' | 'ordinary';
+/** What a confirmation of deadlines is for: a restart lease, or the end of these records of unlimited leases. */
+export type DeadlinePurpose = DeadlineKind | { readonly endedRecords: readonly string[] };
 
 export type PeerEvent =
   | { readonly type: 'tick'; readonly lateMs: number }
@@ -91,7 +93,7 @@ export type PeerEvent =
   /** Prepares a clean stop; `leave` follows once the peer `isReadyToLeave`. */
   | { readonly type: 'depart'; readonly kind: DepartureKind }
   /** The answer to `confirm-deadlines`. */
-  | { readonly type: 'deadlines-confirmed'; readonly kind: DeadlineKind }
+  | { readonly type: 'deadlines-confirmed'; readonly kind: DeadlinePurpose }
   /** The agent's answer to `isMovingTasks`: what still runs here may be stopped. */
   | { readonly type: 'tasks-moved' }
   | { readonly type: 'leave' }
@@ -141,7 +143,7 @@ export type PeerEffect =
   /** A lease's new deadline, for the supervisor. Undefined: expired; the supervisor fences by the deadline it has. */
   | ({ readonly type: 'lease-deadline' } & LeaseDeadline)
   /** Asks for `deadlines-confirmed` once all that enforces leases on this machine has the deadlines sent so far. */
-  | { readonly type: 'confirm-deadlines'; readonly kind: DeadlineKind }
+  | { readonly type: 'confirm-deadlines'; readonly kind: DeadlinePurpose }
   | {
       readonly type: 'fetch-entries';
       readonly from: LogIndex;

@@ -8,6 +8,7 @@ import { CLUSTER_KEY, splitKey } from './keys.ts';
 import { formerNames } from './peer-name.ts';
 import { recordStartCost } from './start-costs.ts';
 import { beginRestartLease, endRestartLease, restartLeases } from './restart-leases.ts';
+import { beginUnlimitedLease, endUnlimitedLeases, unlimitedLeases } from './unlimited-leases.ts';
 import { OK, refused } from './results.ts';
 import type { Catalog, StatePut } from './types.ts';
 import { cancelOperation } from './operations.ts';
@@ -56,6 +57,7 @@ export function createCatalog(features: readonly StateExtension[]): Catalog {
       records: [restartLeases, formerNames, tieBreakers, ...TRASH_RECORDS],
       commands: [beginRestartLease, endRestartLease, recordStartCost, cancelOperation, setTieBreaker, dropTrash],
     },
+    { records: [unlimitedLeases], commands: [beginUnlimitedLease, endUnlimitedLeases] },
     ...features,
   ];
   return {

@@ -3,6 +3,7 @@ import { isPaired } from '#core/consensus/take-over.ts';
 import { upgradeBlockers } from '#core/peer/version-gate.ts';
 import { clusterVersion } from '#model/cluster-version.ts';
 import { lostWithMachine } from '#core/backup/history-loss.ts';
+import { unlimitedLeasesOf } from '#core/state/unlimited-leases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { onlyCopyWarnings } from '#model/history-loss.ts';
 import { formatGeneration } from '#model/generation.ts';
@@ -127,7 +128,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     '/nodes/:node',
     route('admin', 'Remove a machine and rotate the cluster secret', ChangeView, {
       params: NodeParam,
-      querystring: fields({ force: flag('also one that is alive') }),
+      querystring: fields({ force: flag('also one that is alive, or that may still run tasks that cannot fail over') }),
     }),
     async (request) => {
       const nodeId = findNode(peer, request.params.node);
@@ -151,6 +152,18 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
         throw new TaskOrgError('refused', `without ${name} the voters in reach would have no majority`, {
           hint: 'start the missing machines, or remove them first',
         });
+      const pinned = new Set(unlimitedLeasesOf(peer.state(), nodeId).map(([, lease]) => lease.name));
+      if (pinned.size > 0 && (status === 'alive' || request.query.force !== true))
+        throw new TaskOrgError(
+          'refused',
+          `${name} may still run ${[...pinned].sort().join(', ')}, which would then run twice`,
+          {
+            hint:
+              status === 'alive'
+                ? `run task-org node drain ${name} first`
+                : `if ${name} is switched off: task-org node rm --force ${name}`,
+          },
+        );
       const warnings = onlyCopyWarnings(name, lostWithMachine(peer.state(), nodeId), ctx.clock.wall());
       const done = await proposeOrThrow(ctx, 'node rm', { type: 'peer.remove', nodeId });
       await ctx.rotateSecret();

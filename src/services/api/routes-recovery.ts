@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { endUnlimitedLeases, unlimitedLeasesOf } from '#core/state/unlimited-leases.ts';
 import { newestKey } from '#model/data-keys.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
@@ -49,6 +50,12 @@ export function recoveryRoutes(app: Routes, ctx: ApiContext): void {
             hint: 'name those that are certainly dead, so that exclusive tasks may run: task-org cluster recover --force --dead NODE',
           });
         await proposeOrThrow(ctx, 'recover', { type: 'cluster.account', nodes: dead, how: 'named dead' });
+        return { epoch: cluster.epoch, started: false };
+      }
+      const ids = dead.flatMap((node) => unlimitedLeasesOf(peer.state(), node).map(([id]) => id));
+      if (cluster !== undefined && ids.length > 0 && peer.leader() !== null) {
+        const end = endUnlimitedLeases.create({ by: ctx.self, at: ctx.clock.wall() }, { ids });
+        await proposeOrThrow(ctx, 'recover', end);
         return { epoch: cluster.epoch, started: false };
       }
       // The recovered cluster would have no data key.

@@ -1,6 +1,8 @@
 import { relaysInUse, separatedWithout } from '#core/master/reach.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import type { NodeId } from '#model/ids.ts';
+import type { ClusterState } from '#core/state/types.ts';
+import { needsMajority } from '#core/state/unlimited-leases.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { hasMajorityWithout, quorumOf, reachOf } from './quorum.ts';
 import type { ClusterView } from './schemas.ts';
@@ -27,6 +29,13 @@ export function viewSoleRelays(peer: Peer): NonNullable<ClusterView['soleRelays'
     .filter(({ separates }) => separates.length > 0);
 }
 
+function effectOfNoMajority(state: ClusterState, spec: TaskSpec): string {
+  if (!isExclusive(spec)) return 'The task keeps running, but each side may run its own replicas (onPartition: keep)';
+  return needsMajority(state, spec)
+    ? 'The task runs only where a majority is: on this side it is frozen and is not started, so it never runs twice'
+    : 'The task cannot fail over, so it keeps running on its machine, but it is not started again after a reboot';
+}
+
 /** Why this machine has no majority, and what follows for a task. Undefined while it has one, or has only just lost it. */
 export function explainNoMajority(peer: Peer, spec: TaskSpec, tieBreaker?: TieBreakerView): string | undefined {
   if (peer.side() === undefined || quorumOf(peer).ok) return undefined;
@@ -41,9 +50,7 @@ export function explainNoMajority(peer: Peer, spec: TaskSpec, tieBreaker?: TieBr
         ? ''
         : ` (${tieBreaker.message})`
       : ` since ${relays}, which relayed its connection to ${peers}, is unreachable (${peers} may still be up)`;
-  const effect = isExclusive(spec)
-    ? 'The task runs only where a majority is: on this side it is frozen and is not started, so it never runs twice'
-    : 'The task keeps running, but each side may run its own replicas (onPartition: keep)';
+  const effect = effectOfNoMajority(peer.state(), spec);
   const until = lost.length === 0 ? 'a majority is back' : `${relays} is back or another path is found`;
   return `${nodeName(peer, peer.self)} reaches no majority of the voters${cause}. ${effect}. That lasts until ${until}.`;
 }

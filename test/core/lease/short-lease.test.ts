@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { createLeaseGranter } from '#core/lease/granter.ts';
 import { createLeaseHolder } from '#core/lease/holder.ts';
 import { shortLeaseMsOf } from '#core/lease/keys.ts';
-import { withSingleMachineLeases } from '#core/lease/single-machine.ts';
+import { withUnlimitedLeases } from '#core/lease/unlimited.ts';
 import { DEFAULT_LEASE_CONFIG as CONFIG, type LeaseConfig } from '#core/lease/types.ts';
 import { shortLeaseFor } from '#core/state/short-lease.ts';
 import { clusterId, durationMs, term } from '#model/ids.ts';
@@ -122,7 +122,7 @@ describe('the holder', () => {
   });
 
   test('on a single machine, gets a short deadline when a second one joins', () => {
-    const holder = withSingleMachineLeases(holding(), { self: B, config: CONFIG, isOnlyVoter: () => true });
+    const holder = withUnlimitedLeases(holding(), { self: B, config: CONFIG, isOnlyVoter: () => true });
     holder.adopt(key(5), ms(1e14), ms(0));
     expect(holder.recordsChanged(stateWithShortLease(), ms(100))).toMatchObject([
       { deadline: 2080, stopAllowanceMs: 300 },

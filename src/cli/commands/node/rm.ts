@@ -10,7 +10,7 @@ export function rmCommand(node: Command): void {
   const command = node
     .command('rm <node...>')
     .description('remove machines, and replace the cluster secret and the data key')
-    .option('--force', 'remove a machine even if it is alive')
+    .option('--force', 'remove a machine even if it is alive, or may still run tasks that wait for it')
     .option('-y, --yes', YES_TO_LOSS);
   command.addHelpText('after', examples('task-org node rm node2', 'task-org node rm --force node2'));
   clientAction(command, async (client, nodes: string[], options: { force?: boolean; yes?: boolean }) => {

@@ -3,6 +3,7 @@ import type { Loss } from '#core/master/what-if.ts';
 import { findCircles, type Surroundings } from '#features/monitoring/what-if/core/circles.ts';
 import type { Dependency } from '#model/dependencies.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
+import { isExclusive } from '#model/task-spec.ts';
 
 const NAMES: Record<string, string> = { 'nas.lan': '192.0.2.9', machine: '192.0.2.1' };
 
@@ -18,6 +19,7 @@ function circles(
   });
   const around: Surroundings = {
     ...{ specs, dependencies: [], lacksImage: () => false, isTunnelled: false },
+    needsMajority: isExclusive,
     addressesOf: (host) => (/^\d/.test(host) ? [host] : [NAMES[host] ?? []].flat()),
     isMachineAddress: (address) => address === NAMES.machine,
     ...fields,

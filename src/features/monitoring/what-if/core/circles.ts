@@ -3,7 +3,7 @@ import type { Dependency, Server } from '#model/dependencies.ts';
 import { registryOf } from '#model/image-reference.ts';
 import { serverOf, shareName } from '#model/shares.ts';
 import { networkMode } from '#model/task-network.ts';
-import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
 
 // Finds what a failover needs from tasks that cannot run before that failover.
 
@@ -20,6 +20,8 @@ export interface Surroundings {
   readonly lacksImage: (loss: Loss) => boolean;
   /** This machine reaches another member through a tunnel device. */
   readonly isTunnelled: boolean;
+  /** The task is frozen while there is no majority. */
+  readonly needsMajority: (spec: TaskSpec) => boolean;
 }
 
 export interface Circle {
@@ -83,7 +85,7 @@ function startCircles(losses: readonly Loss[], around: Surroundings): Circle[] {
 const isVpn = (spec: TaskSpec): boolean =>
   networkMode(spec) === 'host' && (spec.privileged === true || spec.capAdd?.includes('NET_ADMIN') === true);
 
-/** `losses` are the replicas of the machine that fails. Without a majority, every exclusive task stops. */
+/** `losses` are the replicas of the machine that fails. Without a majority, exclusive tasks that could fail over stop. */
 export function findCircles(losses: readonly Loss[], hasMajority: boolean, around: Surroundings): Circle[] {
   const lossOf = ({ name }: TaskSpec): Loss | undefined => losses.find(({ task }) => task.spec.name === name);
   const ofFeatures = around.dependencies.flatMap((needed) =>
@@ -92,7 +94,7 @@ export function findCircles(losses: readonly Loss[], hasMajority: boolean, aroun
       const { name: task } = spec;
       const about = `${needed.what} is served by ${task}`;
       if (needed.neededFor === 'takeover')
-        return lossOf(spec) || isExclusive(spec)
+        return lossOf(spec) || around.needsMajority(spec)
           ? [
               {
                 task,
@@ -100,7 +102,7 @@ export function findCircles(losses: readonly Loss[], hasMajority: boolean, aroun
               },
             ]
           : [];
-      const staysDown = lossOf(spec)?.to === null || (!hasMajority && isExclusive(spec));
+      const staysDown = lossOf(spec)?.to === null || (!hasMajority && around.needsMajority(spec));
       return staysDown
         ? [
             {
@@ -112,10 +114,10 @@ export function findCircles(losses: readonly Loss[], hasMajority: boolean, aroun
     }),
   );
   const ofVpns = around.specs
-    .filter((spec) => around.isTunnelled && isVpn(spec) && isExclusive(spec))
+    .filter((spec) => around.isTunnelled && isVpn(spec) && around.needsMajority(spec))
     .map(({ name: task }) => ({
       task,
-      problem: `the machines meet through a VPN; if ${task} provides it, a freeze of ${task} cuts them off for good. Set its onPartition to keep, or run it outside the cluster`,
+      problem: `the machines meet through a VPN; if ${task} provides it, a freeze of ${task} cuts them off for good. Constrain it to its machine, make it global, or run it outside the cluster`,
     }));
   return [...ofFeatures, ...startCircles(losses, around), ...ofVpns];
 }

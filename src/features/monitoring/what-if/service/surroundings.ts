@@ -1,4 +1,5 @@
 import { BlockList, isIPv4 } from 'node:net';
+import { needsMajority } from '#core/state/unlimited-leases.ts';
 import { networkInterfaces } from 'node:os';
 import { knownAddresses } from '#adapters/host/known-addresses.ts';
 import { currentPins, pinnedReference } from '#model/image-pin.ts';
@@ -44,6 +45,7 @@ export function surroundingsOf(ctx: Context, views: FeatureViews): Surroundings 
   const machines = new Set([...facts.values()].flatMap(({ addresses }) => addresses.map((one) => one.split('/')[2])));
   return {
     specs: runningSpecs(ctx),
+    needsMajority: (spec) => needsMajority(ctx.driver.peer.state(), spec),
     dependencies: views.dependencies(),
     addressesOf: (host) => knownAddresses.recall(host),
     isMachineAddress: (address) => machines.has(address) || parseIp(address)?.range() === 'loopback',

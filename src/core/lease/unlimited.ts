@@ -1,20 +1,24 @@
 import { NO_DEADLINE } from '#model/boot-protocol.ts';
-import { sameGeneration } from '#model/generation.ts';
 import { type MonoMs, monoMs, type NodeId } from '#model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
+import { isAssignedTo, unlimitedLeasesOf } from '../state/unlimited-leases.ts';
 import type { HolderEffect, LeaseHolder } from './holder.ts';
-import { holderLeaseMs, leaseText, shortLeaseMsOf, slotRecord, slotText } from './keys.ts';
+import { holderLeaseMs, leaseText, shortLeaseMsOf, slotText } from './keys.ts';
 import { asHolder, shortened, termsOf } from './terms.ts';
 import type { LeaseConfig, LeaseKey, SlotKey } from './types.ts';
 
-// On a cluster's only machine, no rival replica can start, so leases do not expire. Each becomes an ordinary lease as
-// soon as a second member is admitted or the slot is unassigned. README.md ("One machine") has the safety argument.
+// A lease does not expire while no rival replica can start: on a cluster's only machine, and while a record keeps the other
+// machines from running the slot. README.md ("One machine" and "Unlimited leases") has the safety arguments.
 
-export interface SingleMachineHolder extends LeaseHolder {
+export interface UnlimitedHolder extends LeaseHolder {
   /** Call after every change of peers or slots, before the master decides anything from it. */
   recordsChanged(state: ClusterState, now: MonoMs): HolderEffect[];
   /** The deadline that replaced NO_DEADLINE for this slot. The granter cannot know it from any renewal. */
   heldUntil(slot: SlotKey): MonoMs | undefined;
+  /** Sets the leases whose records are applied. The next acknowledgement makes these unlimited, and others ordinary. */
+  allowUnlimited(keys: readonly LeaseKey[]): void;
+  /** Whether any generation of the slot has no deadline. */
+  isUnlimited(slot: SlotKey): boolean;
 }
 
 interface Options {
@@ -23,17 +27,15 @@ interface Options {
   readonly isOnlyVoter: () => boolean;
 }
 
-function hasNoRival(state: ClusterState | undefined, self: NodeId, key: LeaseKey): boolean {
-  if (state?.peers.size !== 1 || state.cluster?.unsettled !== undefined) return false;
-  const slot = slotRecord(state, key);
-  return slot?.state.kind === 'assigned' && slot.state.node === self && sameGeneration(slot.generation, key.generation);
-}
+const isAlone = (state: ClusterState | undefined, self: NodeId, key: LeaseKey): boolean =>
+  state?.peers.size === 1 && state.cluster?.unsettled === undefined && isAssignedTo(state, key, self);
 
 /** `inner` goes on renewing every lease; its deadlines are hidden for as long as a lease is unlimited. */
-export function withSingleMachineLeases(inner: LeaseHolder, options: Options): SingleMachineHolder {
+export function withUnlimitedLeases(inner: LeaseHolder, options: Options): UnlimitedHolder {
   const { self, config } = options;
   const unlimited = new Map<string, LeaseKey>();
   const limitedUntil = new Map<string, MonoMs>();
+  let allowed: ReadonlySet<string> = new Set();
   let state: ClusterState | undefined;
 
   const visible = (effects: HolderEffect[]): HolderEffect[] =>
@@ -57,27 +59,51 @@ export function withSingleMachineLeases(inner: LeaseHolder, options: Options): S
     return [{ type: 'lease', key, deadline, ...allowance, reason: 'renewed' }, ...others];
   }
 
+  const recordedSlots = (): Set<string> =>
+    new Set(state && unlimitedLeasesOf(state, self).map(([, lease]) => slotText(lease)));
+
+  /** A replica that is no longer renewed gets no ordinary deadline, so its lease ends at once. */
+  function endUnclaimed(claimed: readonly LeaseKey[]): HolderEffect[] {
+    if (unlimited.size === 0) return [];
+    const wanted = new Set(claimed.map(leaseText));
+    const recorded = recordedSlots();
+    const ended = [...unlimited].filter(([text, key]) => !wanted.has(text) && recorded.has(slotText(key)));
+    for (const [text] of ended) unlimited.delete(text);
+    return ended.map(([, key]) => ({ type: 'lease', key, deadline: undefined, reason: 'expired' }));
+  }
+
+  function acknowledged(effect: HolderEffect, from: NodeId): HolderEffect[] {
+    if (effect.type !== 'lease' || effect.reason === 'expired') return visible([effect]);
+    const text = leaseText(effect.key);
+    const hasNoRival =
+      allowed.has(text) || (from === self && isAlone(state, self, effect.key) && options.isOnlyVoter());
+    if (hasNoRival) return unlimited.has(text) ? [] : [extend(effect.key, 'granted')];
+    unlimited.delete(text);
+    return [effect];
+  }
+
   return {
     ...inner,
-    desired: (keys, now) => visible(inner.desired(keys, now)),
+    desired: (keys, now) => [...visible(inner.desired(keys, now)), ...endUnclaimed(keys)],
     master: (node, now) => visible(inner.master(node, now)),
     tick: (now) => visible(inner.tick(now)),
     extend: (keys, deadline, now) => visible(inner.extend(keys, deadline, now)),
     released: (key, now) => [...limit(key, now), ...visible(inner.released(key, now))],
     adopt: (key, deadline, now, shortLeaseMs) =>
       deadline >= NO_DEADLINE ? [extend(key, 'adopted')] : visible(inner.adopt(key, deadline, now, shortLeaseMs)),
-    onAck: (from, message, now) =>
-      visible(inner.onAck(from, message, now)).map((effect) => {
-        if (from !== self || effect.type !== 'lease') return effect;
-        const isAcknowledged = effect.reason === 'granted' || effect.reason === 'renewed';
-        const isAlone = hasNoRival(state, self, effect.key) && options.isOnlyVoter();
-        return isAcknowledged && isAlone ? extend(effect.key, 'granted') : effect;
-      }),
+    onAck: (from, message, now) => inner.onAck(from, message, now).flatMap((effect) => acknowledged(effect, from)),
     recordsChanged(latest, now) {
       state = latest;
       for (const [slot, until] of limitedUntil) if (until < now) limitedUntil.delete(slot);
-      return [...unlimited.values()].flatMap((key) => (hasNoRival(state, self, key) ? [] : limit(key, now)));
+      if (unlimited.size === 0) return [];
+      const recorded = recordedSlots();
+      const stays = (key: LeaseKey): boolean => isAlone(state, self, key) || recorded.has(slotText(key));
+      return [...unlimited.values()].flatMap((key) => (stays(key) ? [] : limit(key, now)));
     },
     heldUntil: (slot) => limitedUntil.get(slotText(slot)),
+    allowUnlimited(keys) {
+      allowed = new Set(keys.map(leaseText));
+    },
+    isUnlimited: (slot) => unlimited.values().some((key) => slotText(key) === slotText(slot)),
   };
 }
