@@ -16,7 +16,7 @@ import { restoredPeer } from './restore.ts';
 import type { LoadedSettings } from './settings.ts';
 import { GpuReader } from '#adapters/host/devices.ts';
 import { createLoadGauge } from '#adapters/host/load-gauge.ts';
-import type { BeforeEndHook, DataHooks, PreStartHook } from '#ports/replica-hooks.ts';
+import type { BeforeEndHook, BeforeStopHook, DataHooks, PreStartHook } from '#ports/replica-hooks.ts';
 import { confirmDeadlines } from './supervisors.ts';
 
 export interface AgentPeer {
@@ -36,6 +36,7 @@ interface AgentPeerDeps {
   /** Undefined until they are opened: they need the peer. */
   readonly data: () => DataHooks | undefined;
   readonly preStart: PreStartHook;
+  readonly beforeStop: BeforeStopHook;
   readonly beforeEnd: () => Promise<readonly BeforeEndHook[]>;
   readonly onReplicaEvent: (event: ReconcileEvent) => void;
   /** Brings what features derive from lease deadlines up to date. */
@@ -46,7 +47,7 @@ interface AgentPeerDeps {
 
 /** The peer, restored from its store, and the driver that runs its replicas. */
 export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
-  const { adapters, exits, notices, log, data, preStart, beforeEnd, onAvailable } = deps;
+  const { adapters, exits, notices, log, data, preStart, beforeStop, beforeEnd, onAvailable } = deps;
   const { clock, random, store, credentials, transport, runtimes } = adapters;
   const { link, prober } = adapters.supervisors;
   const { settings, enforcesLeases } = deps.loaded;
@@ -98,6 +99,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
           onAvailable,
           data,
           preStart,
+          beforeStop,
           beforeEnd,
         });
         return runtimeDriver;

@@ -82,6 +82,10 @@ export async function startAgent(
       for (const { preStart } of (await created.promise).all) if (preStart) replica = await preStart(replica, start);
       return replica;
     },
+    beforeStop: async (...replica) => {
+      const failures = (await created.promise).all.map(async ({ beforeStop }) => beforeStop?.(...replica));
+      return (await Promise.all(failures)).find(Boolean);
+    },
     beforeEnd: async () => (await created.promise).all.flatMap(({ beforeEnd }) => beforeEnd ?? []),
     onReplicaEvent: (event) => {
       const tell = ({ all }: FeatureServices): void => {

@@ -6,15 +6,16 @@ import type { MonoMs } from '#model/ids.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import type { SupervisorLink } from '#ports/boot.ts';
 import type { Log } from '#ports/log.ts';
-import type { Runtime } from '#ports/runtime.ts';
+import type { CreatedReplica, Runtime } from '#ports/runtime.ts';
 import { type HealthChecker, healthEvent } from './health-check.ts';
 import { reportingFill } from './fill-progress.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { CheckPacer } from './check-pacer.ts';
 import { LoadMeter } from './load-meter.ts';
 import type { LoadGauge } from '#ports/load-gauge.ts';
+import { type HookRun, ReplicaHooks } from './replica-hooks.ts';
 import { isMachineFault } from './machine-fault.ts';
-import type { BeforeEndHook, DataHooks, PreStartHook } from '#ports/replica-hooks.ts';
+import type { BeforeEndHook, BeforeStopHook, DataHooks, PreStartHook } from '#ports/replica-hooks.ts';
 import { causeOfFailedStart, type ReplicaCause } from '#model/cause.ts';
 
 // Runs the effects of core/reconcile (start, stop, health check, final backup) on the Docker and process runtimes, and
@@ -59,6 +60,7 @@ export function createRuntimeDriver(deps: {
   /** Keeps the data of replicas with backup; undefined where this machine keeps none. */
   readonly data?: () => DataHooks | undefined;
   readonly preStart?: PreStartHook;
+  readonly beforeStop?: BeforeStopHook;
   /** Resolves once the features exist, and with them `data`. */
   readonly beforeEnd?: () => Promise<readonly BeforeEndHook[]>;
 }): RuntimeDriver {
@@ -69,6 +71,7 @@ export function createRuntimeDriver(deps: {
   const ofThisBoot = new Set(replicas);
   const deadlines = new Map<string, { readonly at: MonoMs; readonly stopAllowanceMs: number | undefined }>();
   const starting = new Map<ReplicaId, AbortController>();
+  const hookRuns = new Map<ReplicaId, ReplicaHooks>();
   const ending = new Map<ReplicaId, AbortController>();
   /** Graceful stops in progress. Each resolves to whether it succeeded. */
   const stopping = new Map<ReplicaId, Promise<boolean>>();
@@ -102,6 +105,14 @@ export function createRuntimeDriver(deps: {
 
   const prefixOf = (replicaId: ReplicaId): string => replicaId.slice(0, replicaId.lastIndexOf('.') + 1);
 
+  /** A replica's next start or stop cancels the hooks of the last. */
+  function replaceHooks(replicaId: ReplicaId): ReplicaHooks {
+    hookRuns.get(replicaId)?.cancel();
+    const hooks = new ReplicaHooks(replicaId, post, aborted.signal);
+    hookRuns.set(replicaId, hooks);
+    return hooks;
+  }
+
   async function start(effect: Extract<RuntimeEffect, { type: 'start' }>): Promise<void> {
     const { replicaId } = effect;
     let { replica } = effect;
@@ -123,12 +134,16 @@ export function createRuntimeDriver(deps: {
     try {
       const onProgress = (words: string, cause?: ReplicaCause): void =>
         post({ type: 'start-progress', replicaId, words, cause });
-      const lastSteps: (() => Promise<void>)[] = [];
-      const beforeRun = (step: () => Promise<void>): void => void lastSteps.push(step);
+      const lastSteps: ((created?: CreatedReplica) => Promise<void>)[] = [];
+      const beforeRun = (step: (typeof lastSteps)[number]): void => void lastSteps.push(step);
+      let postStart: HookRun | undefined;
+      const afterStart = (step: HookRun): void => {
+        postStart = step;
+      };
       const dataSteps: (() => Promise<void>)[] = [];
       const afterRestore = (step: () => Promise<void>): void => void dataSteps.push(step);
-      if (deps.preStart)
-        replica = await deps.preStart(replica, { runtime, signal: cancelled, onProgress, afterRestore, beforeRun });
+      const stages = { afterRestore, beforeRun, afterStart };
+      if (deps.preStart) replica = await deps.preStart(replica, { runtime, signal: cancelled, onProgress, ...stages });
       const late = new AbortController();
       const signal = AbortSignal.any([cancelled, late.signal]);
       const restore = async (): Promise<void> => {
@@ -168,7 +183,7 @@ export function createRuntimeDriver(deps: {
       const launch = async () =>
         runtime.start(
           replica.spec.gpus > 0 ? await gpus.assign(replica) : replica,
-          async (target) => {
+          async (target, created) => {
             // The mount and the container are kept while the lease has lapsed. From here on, its end stops the start.
             if (replica.exclusive && !isLaunching) {
               while (!deadlines.has(prefix)) await once(leased, prefix, { signal });
@@ -181,7 +196,9 @@ export function createRuntimeDriver(deps: {
             await boot.register(replicaId, isExclusive(replica.spec), [target]);
             const deadline = deadlines.get(prefix);
             if (isExclusive(replica.spec)) boot.deadline(replicaId, deadline?.at, deadline?.stopAllowanceMs);
-            for (const step of lastSteps.splice(0)) await step();
+            // A migration has no deadline.
+            if (replica.spec.preStart !== undefined) clearTimeout(timer);
+            for (const step of lastSteps.splice(0)) await step(created);
           },
           signal,
           isWhole ? ready : undefined,
@@ -190,7 +207,10 @@ export function createRuntimeDriver(deps: {
       // If the replica was already running, the runtime has not waited for this.
       await ready;
       log.debug({ copyId: replicaId }, 'replica started');
-      post({ type: 'started', replica: observed });
+      // A stop is on its way if the start was cancelled.
+      if (cancelled.aborted) postStart = undefined;
+      post({ type: 'started', replica: observed, ...(postStart && { hasHook: true }) });
+      if (postStart) track(replaceHooks(replicaId).afterStart(postStart));
     } catch (cause) {
       controller.abort(cause);
       await ready?.catch((failure: unknown) => {
@@ -233,6 +253,7 @@ export function createRuntimeDriver(deps: {
     log.debug({ copyId: replicaId, inOrder: effect.graceful }, 'stopping replica');
     starting.get(replicaId)?.abort();
     ending.get(replicaId)?.abort();
+    const hooks = replaceHooks(replicaId);
     const runtime = byKind.get(effect.runtime);
     try {
       if (runtime) {
@@ -241,6 +262,9 @@ export function createRuntimeDriver(deps: {
         const keepsData = data?.beforeStop(replicaId) ?? Promise.resolve(false);
         const kept = effect.graceful ? await keepsData : false;
         if (!effect.graceful) await data?.beforeKill?.(replicaId);
+        const { spec } = effect;
+        if (spec !== undefined)
+          await hooks.beforeStop(async (signal) => deps.beforeStop?.(replicaId, spec, runtime, signal));
         const memory = kept && data?.takesMemory(replicaId) === true;
         const signal = AbortSignal.timeout(effect.graceMs + STOP_SLACK_MS + (memory ? MEMORY_SAVED_MS : 0));
         const { stopSignal } = effect;
@@ -263,6 +287,7 @@ export function createRuntimeDriver(deps: {
       }
       replicas.delete(replicaId);
       ofThisBoot.delete(replicaId);
+      hookRuns.delete(replicaId);
       meter?.targets.delete(replicaId);
       boot.forget(replicaId);
       log.debug({ copyId: replicaId }, 'replica stopped, and its last backup recorded');

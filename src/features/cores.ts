@@ -15,6 +15,7 @@ import { containerFilesCore } from './data/container-files/core.ts';
 import { containerToolsCore } from './applications/container-tools/core.ts';
 import { domainsCore } from './network/https-domains/core.ts';
 import { gitCore } from './applications/git/core.ts';
+import { lifecycleHooksCore } from './applications/lifecycle-hooks/core.ts';
 import { keyRotationCore } from './cluster/key-rotation/core.ts';
 import { networkCore } from './network/service-network/core.ts';
 import { sitesCore } from './network/sites/core.ts';
@@ -75,4 +76,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   stackCopiesCore,
   containerFilesCore,
   sitesCore,
+  lifecycleHooksCore,
 ];

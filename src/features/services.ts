@@ -63,6 +63,7 @@ import { createBackupFileService } from './data/backup-files/service.ts';
 import { createAlertService } from './monitoring/alerts/service.ts';
 import { createWhatIfService } from './monitoring/what-if/service.ts';
 import { createDockerSocketService } from './applications/docker-socket/service.ts';
+import { createLifecycleHookService } from './applications/lifecycle-hooks/service.ts';
 import { createLongOperationService } from './monitoring/long-operations/service.ts';
 
 export interface FeatureServices {
@@ -201,8 +202,12 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       isSaved: backup.isSaved,
       copyImage: ({ image, on }, signal) => images.operations.bring(image, on, () => {}, signal),
     }),
-    // Last, so that no other hook sees decrypted values.
+    // Last but one, so that only the hook that runs commands with them sees decrypted values.
     secrets,
+    createLifecycleHookService(ctx, {
+      fetchImage: (spec, signal) => images.tasks.fetch(spec, signal),
+      flush: replication.flush,
+    }),
   ];
   const dataHooks = outages.timedData(containerFiles.withSaving(projectVolumes.dataHooks));
   return { images, hostAccess, backup, replication, dataHooks, logs: logs.kept, all };

@@ -48,6 +48,8 @@ export const ReplicaCause = Type.Union([
   variant(['dependency'], { task: Name, isBlocked: Type.Boolean() }),
   // Its machine is putting its data in place, or has failed to.
   variant(['filling', 'fill-failed'], {}),
+  // It runs or awaits a hook, or `postStart` has failed. Since version 15, as are the tasks that have hooks.
+  variant(['hook', 'hook-failed'], {}),
 ]);
 export type ReplicaCause = Static<typeof ReplicaCause>;
 

@@ -2,6 +2,7 @@ import { TaskOrgError } from './errors.ts';
 import type { ShareReport } from './shares.ts';
 import { quoteWord } from './shell-words.ts';
 import { type Bind, type ContainerOptions, capabilityName, cleanPath } from './task-container.ts';
+import { hasPrivilegedHook } from './task-hooks.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // What a container may reach of its machine. A grant is one entry of the machine's allow-list.
@@ -103,7 +104,7 @@ export const configuresRuntime = ({ annotations = {} }: ContainerOptions): boole
 export function requiredGrants(spec: TaskSpec): string[] {
   if (spec.runtime !== 'docker' || spec.managed) return [];
   const grants = [
-    spec.privileged && 'privileged',
+    (spec.privileged || hasPrivilegedHook(spec)) && 'privileged',
     spec.networks?.some(({ name }) => name === 'host') && 'host-network',
     spec.pid && 'host-pid',
     spec.ipc === 'host' && 'host-ipc',

@@ -13,6 +13,7 @@ export const INCIDENT_KINDS = [
   'backup-failed',
   'rebooted',
   'peer-restarted',
+  'hook-failed',
 ] as const;
 export type IncidentKind = (typeof INCIDENT_KINDS)[number];
 

@@ -265,6 +265,18 @@ export type UpdateStatus = TypeOf<typeof UpdateStatusSchema>;
 const HeldVersion = Type.Object({ specVersion: Whole(), spec: TaskSpec, slots: Type.Array(Whole()) });
 export type HeldVersion = TypeOf<typeof HeldVersion>;
 
+/** The replica that runs a task's `preStart` steps, or has run them. Read it through core/state/pre-start.ts. */
+const PreStartRun = Type.Object({
+  slot: Whole(),
+  generation: GenerationSchema,
+  specVersion: Whole(),
+  hasSucceeded: Type.Boolean(),
+  node: NodeIdSchema,
+  at: WallSchema,
+  index: IndexSchema,
+});
+export type PreStartRun = TypeOf<typeof PreStartRun>;
+
 const StoredTask = Type.Object({
   id: TaskIdSchema,
   spec: TaskSpec,
@@ -286,6 +298,8 @@ const StoredTask = Type.Object({
   imageVolumes: Type.Optional(TaskSpec.properties.volumes),
   /** The CPU time that a replica used until it was ready, as last measured. Absent: little, or unknown. Since version 12. */
   startCpuMs: Type.Optional(Whole()),
+  /** The latest one, or that of each slot of a global task. Since version 15. */
+  preStartRuns: Type.Optional(Type.Array(PreStartRun)),
   /** Absent: it was never measured. Since version 12. */
   need: Type.Optional(MeasuredNeed),
   desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),

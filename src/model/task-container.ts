@@ -4,6 +4,7 @@ import { CLOSED, Closed } from './closed.ts';
 import type { FieldIssue } from './errors.ts';
 import { parseBytes, SIZE_PATTERN } from './human-units.ts';
 import { isUnset } from './json.ts';
+import { HOOK_FIELDS } from './task-hooks.ts';
 import { RESOURCE_DOCUMENT_FIELDS, RESOURCE_SPEC_FIELDS } from './task-resources.ts';
 
 // Docker's container options. The stored form of each field is also valid in a task document.
@@ -197,6 +198,18 @@ export const CONTAINER_SPEC_FIELDS = {
     'Ports that it listens on, for proxies that read labels. It opens none, only the first 1,024 count, and a change restarts nothing.',
   ),
   extraHosts: List(Word, 'Entries for /etc/hosts, as NAME:ADDRESS or NAME:host-gateway.'),
+  /** Since version 15, as is the next. */
+  links: List(
+    Text('^\\w[\\w.-]{0,127}:\\w[\\w.-]{0,127}$', 'NAME:ALIAS'),
+    'Names that only this task resolves, as NAME:ALIAS, where NAME is one in its networks.',
+  ),
+  macAddress: Type.Optional(
+    Text(
+      '^(?!(00:){5}00)[0-9a-f][02468ace](:[0-9a-f]{2}){5}$',
+      'a unicast MAC address in lower case, such as 02:00:00:00:00:01',
+      'The MAC address of its interface. No other task or replica may have it.',
+    ),
+  ),
   dns: List(Word, 'Addresses of DNS servers.'),
   dnsSearch: List(Word, 'DNS search domains.'),
   dnsOpt: List(Word, 'Resolver options, such as ndots:2.'),
@@ -233,6 +246,7 @@ export const CONTAINER_SPEC_FIELDS = {
   uts: Namespace('host name'),
   usernsMode: Namespace('user'),
   cgroup: NamespaceOr('cgroup', 'private', 'its own, also with cgroup v1'),
+  ...HOOK_FIELDS,
   binds: List(Bind, ''),
   shares: List(Share, 'NFS and SMB shares that the peer mounts wherever the task runs. They are never backed up.'),
   /** Since version 15, as are the rest. */

@@ -151,6 +151,7 @@ export function networkIssues(spec: TaskSpec): FieldIssue[] {
     networks: networksProblem(spec) ?? attachmentProblem(spec),
     ports: portsProblem(spec),
     address: addressProblem(spec),
+    macAddress: macAddressProblem(spec),
   };
   return Object.entries(problems).flatMap(([path, message]) => (message === undefined ? [] : [{ path, message }]));
 }
@@ -200,6 +201,13 @@ function portsProblem(spec: TaskSpec): string | undefined {
   if (unfit !== undefined)
     return `everyMachine of port ${unfit.container} needs a fixed host port and the hostIp 127.0.0.1 or ::1; for all addresses, use mode: ingress`;
   return undefined;
+}
+
+/** All containers of a machine are on one bridge. */
+function macAddressProblem(spec: TaskSpec): string | undefined {
+  if (spec.macAddress === undefined) return undefined;
+  if (networkMode(spec) !== 'bridge') return `cannot be used with the network ${networkMode(spec)}`;
+  return spec.replicas > 1 && spec.mode !== 'global' ? 'belongs to one replica; remove it, or run only one' : undefined;
 }
 
 function addressProblem(spec: TaskSpec): string | undefined {

@@ -1,5 +1,5 @@
 import type { DesiredReplica, ReplicaId } from '#core/reconcile/types.ts';
-import type { Runtime } from './runtime.ts';
+import type { CreatedReplica, Runtime } from './runtime.ts';
 import type { ReplicaCause } from '#model/cause.ts';
 import type { OnProgress } from '#model/progress.ts';
 
@@ -16,9 +16,19 @@ export type PreStartHook = (
     /** Adds a step for when the replica's data is in place, before its command is looked up. Throwing fails the start. */
     readonly afterRestore?: (step: () => Promise<void>) => void;
     /** Adds a step for when the replica has been created but none of its processes runs yet. Throwing fails the start. */
-    readonly beforeRun?: (step: () => Promise<void>) => void;
+    readonly beforeRun?: (step: (created?: CreatedReplica) => Promise<void>) => void;
+    /** Sets the step for when the replica runs. It counts as started only afterwards. A returned text says why the step failed. */
+    readonly afterStart?: (step: (signal: AbortSignal) => Promise<string | undefined>) => void;
   },
 ) => Promise<DesiredReplica>;
+
+/** Runs in a graceful stop of a running replica, before its stop signal. A returned text says why it failed; the stop goes on. */
+export type BeforeStopHook = (
+  replicaId: ReplicaId,
+  spec: DesiredReplica['spec'],
+  runtime: Runtime,
+  signal: AbortSignal,
+) => Promise<string | undefined>;
 
 /**
  * Runs after a job's task has exited for good and before its end is reported, while its files and output can still be read. If

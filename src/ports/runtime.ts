@@ -3,6 +3,7 @@ import type { ReplicaId, DesiredReplica, ObservedReplica } from '#core/reconcile
 import type { DataPart } from '#model/backups.ts';
 import type { KillTarget } from '#model/boot-protocol.ts';
 import type { Volume } from '#model/image-volumes.ts';
+import type { Step } from '#model/task-hooks.ts';
 import type { ContainerAccess } from './container-access.ts';
 import type { ContainerLayers } from './container-layers.ts';
 import type { OutputReader, OutputStart } from './output-reader.ts';
@@ -21,7 +22,7 @@ export interface Runtime {
    */
   start(
     replica: DesiredReplica,
-    register: (how: KillTarget) => Promise<void>,
+    register: Register,
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica>;
@@ -82,6 +83,20 @@ export interface Runtime {
   images(signal: AbortSignal): Promise<readonly string[]>;
   close(): Promise<void>;
 }
+
+/** `created` is given once, where replicas are containers. It is valid until the call resolves. */
+export type Register = (how: KillTarget, created?: CreatedReplica) => Promise<void>;
+
+/** A replica that has its data and its container, but no process yet. */
+export interface CreatedReplica {
+  /**
+   * Runs another container with the replica's mounts, address and variables, and removes it once `read` has settled. It is registered
+   * in the replica's place meanwhile. Throws refused if the engine cannot run it.
+   */
+  runStep<T>(step: StepOptions, read: (session: AttachedSession) => Promise<T>): Promise<T>;
+}
+
+export type StepOptions = Step & Pick<ExecOptions, 'env'>;
 
 /** 0 leaves a limit as it is. */
 export type Limits = Pick<DesiredReplica['spec'], 'cpus' | 'cpuset' | 'memoryBytes'>;
@@ -144,6 +159,7 @@ export interface ExecOptions {
   readonly interactive: boolean;
   /** The output and exit code are not needed, so a runtime may start the command and return an ended session. */
   readonly detach?: boolean;
+  readonly privileged?: boolean;
   readonly user: string;
   readonly workdir: string;
   readonly size: { readonly columns: number; readonly rows: number } | null;

@@ -4,7 +4,7 @@ import type { NodeId } from '#model/ids.ts';
 import type { Room } from '#model/needs.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { MachineCheck } from '#ports/machine-check.ts';
-import type { BeforeEndHook, PreStartHook } from '#ports/replica-hooks.ts';
+import type { BeforeEndHook, BeforeStopHook, PreStartHook } from '#ports/replica-hooks.ts';
 import type { StreamServer } from '#ports/transport.ts';
 import type { ApiContext } from './api/context.ts';
 import type { ViewHook } from './api/feature-views.ts';
@@ -28,6 +28,7 @@ export interface FeatureService extends RpcHandler {
   /** Throws if a submitted spec cannot work. For checks that take time; `before` is the spec that it replaces. */
   verifySpec?(spec: TaskSpec, before: TaskSpec | undefined): Promise<void>;
   readonly preStart?: PreStartHook;
+  readonly beforeStop?: BeforeStopHook;
   readonly beforeEnd?: BeforeEndHook;
   /** What the runtimes report about this machine's replicas, just before reconciliation hears it. Must not throw. */
   onReplicaEvent?(event: ReconcileEvent): void;

@@ -32,6 +32,7 @@ export async function execInContainer(
       Tty: options.tty,
       Cmd: [...options.command],
       Env: Object.entries(options.env).map(([name, value]) => `${name}=${value}`),
+      Privileged: options.privileged === true,
       ...(options.user ? { User: options.user } : {}),
       ...(options.workdir ? { WorkingDir: options.workdir } : {}),
     });

@@ -26,12 +26,15 @@ export function networkHostConfig({ network, spec }: DesiredReplica): object {
 const hidingLinks = (hostnames: readonly string[]): string[] =>
   hostnames.slice(0, MAX_LINKS).map((name) => `taskorg-no-container:${name}`);
 
-export function networkingConfig({ network }: DesiredReplica): object {
-  if (network === undefined) return {};
+export function networkingConfig({ network, spec }: DesiredReplica): object {
+  // Engines before Docker 25 read it from the container's settings, and later ones from the endpoint's.
+  const mac = spec.macAddress === undefined ? {} : { MacAddress: spec.macAddress };
+  if (network === undefined) return mac;
   const { name, address, hostnames = [] } = network;
   const endpoint = {
+    ...mac,
     IPAMConfig: { IPv4Address: address },
     ...(hostnames.length > 0 && { Links: hidingLinks(hostnames) }),
   };
-  return { NetworkingConfig: { EndpointsConfig: { [name]: endpoint } } };
+  return { ...mac, NetworkingConfig: { EndpointsConfig: { [name]: endpoint } } };
 }

@@ -15,6 +15,7 @@ import { usesImageStopSignal } from '#model/stop-signal.ts';
 import { type ContainerBody, readHealthLabel } from './image-health.ts';
 import { addressLabel, networkHostConfig, networkingConfig, readAddressLabel } from './container-network.ts';
 import { boundAddress, isIngress } from '#model/task-network.ts';
+import { containerEnv } from '#model/task-hooks.ts';
 
 // A replica's specification as the engine wants it, and its labels read back. container-options.ts adds the optional settings.
 
@@ -30,6 +31,8 @@ export const LABEL = {
   replica: `${PREFIX}copy`,
   /** Marks a relay between a Docker network and the service network. It is no replica. */
   relay: `${PREFIX}relay`,
+  /** Marks a container that runs before this replica's own. It is no replica. */
+  stepOf: `${PREFIX}step-of`,
   /** Cores the replica is pinned to, so that a restarted agent knows them. */
   cpuset: `${PREFIX}cpuset`,
   /** Ids of the GPUs that it holds. */
@@ -110,7 +113,9 @@ export function containerBody(
     Image: imageFor(spec, process.arch),
     ...(spec.command.length > 0 ? { Entrypoint: spec.command } : {}),
     ...(spec.args.length > 0 ? { Cmd: spec.args } : {}),
-    Env: Object.entries({ ...spec.env, ...replicaEnv(replica) }).map(([name, value]) => `${name}=${value}`),
+    Env: Object.entries({ ...containerEnv(spec.env), ...replicaEnv(replica) }).map(
+      ([name, value]) => `${name}=${value}`,
+    ),
     ...(replica.hostname === undefined ? {} : { Hostname: replica.hostname }),
     ...(spec.workdir ? { WorkingDir: spec.workdir } : {}),
     ...(spec.user ? { User: spec.user } : {}),

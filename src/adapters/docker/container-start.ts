@@ -5,6 +5,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { wallMs } from '#model/ids.ts';
 import { keepsLayer } from '#model/task-spec.ts';
 import type { Log } from '#ports/log.ts';
+import type { Register } from '#ports/runtime.ts';
 import { targetStands } from './container-cgroup.ts';
 import type { Inheritance } from './container-files.ts';
 import { giveLayer } from './container-layer.ts';
@@ -20,12 +21,13 @@ import {
   type Owner,
   ownLabels,
 } from './container-spec.ts';
+import { runStep } from './container-steps.ts';
 import { createDatabaseLinks } from './database-links.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError, ignoreMissing } from './engine-api.ts';
 import { isEngineOutage } from './engine-outage.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
-import { readHealthLabel, withImageHealth } from './image-health.ts';
+import { type ContainerBody, readHealthLabel, withImageHealth } from './image-health.ts';
 import { type ResolvedMounts, resolveMounts, withSelinuxLabels } from './shared-mounts.ts';
 import { withSubPathsMounted } from './sub-path-mounts.ts';
 import { coresToPin } from '#model/reservations.ts';
@@ -44,6 +46,8 @@ export interface StartDependencies {
   /** Kills and removes. Rejects only if the engine is gone and the container is proven dead. */
   readonly remove: (containerId: string, cause?: unknown) => Promise<void>;
   readonly inheritance: Inheritance | undefined;
+  /** Lets other replicas start during `work`. */
+  readonly outsideQueue: <T>(work: () => Promise<T>) => Promise<T>;
 }
 
 /** Characters of the engine's warnings that are shown with the task. */
@@ -51,6 +55,7 @@ const WARNING_LIMIT = 1024;
 
 interface Created {
   readonly id: string;
+  readonly body: ContainerBody;
   readonly running?: ObservedReplica;
   /** For example, about a limit that the kernel cannot enforce. */
   readonly warning?: string;
@@ -77,7 +82,7 @@ interface Inspection {
 export async function startContainer(
   deps: StartDependencies,
   replica: DesiredReplica,
-  register: (how: KillTarget) => Promise<void>,
+  register: Register,
   signal: AbortSignal,
 ): Promise<ObservedReplica> {
   const { api, engine, state } = deps;
@@ -98,7 +103,20 @@ export async function startContainer(
     const beginning = keepsLayer(replica.spec) ? await giveLayer(api, replica, id) : {};
     const target = engine.cgroups.target(id, cgroupParent);
     state.containers.set(replicaId, { id, target });
-    await register(target);
+    const { owner } = deps;
+    const context = {
+      api,
+      engine,
+      owner,
+      replicaId,
+      id,
+      target,
+      body: made.body,
+      mounts: made.mounts,
+      register,
+      signal,
+    };
+    await register(target, { runStep: (step, read) => deps.outsideQueue(() => runStep(context, step, read)) });
     signal.throwIfAborted();
     const { note } = await withSubPathsMounted(made.mounts?.subPathLinks, async () => {
       await createDatabaseLinks(api, id, made.mounts?.databases ?? []);
@@ -152,9 +170,9 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
       query: { name },
       body: deps.inheritance?.withHostname(complete) ?? complete,
     });
-    if (!Warnings?.length) return { id: Id, mounts };
+    if (!Warnings?.length) return { id: Id, body: complete, mounts };
     deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
-    return { id: Id, mounts, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
+    return { id: Id, body: complete, mounts, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
     mounts = await resolveMounts(api, owner, replica, body, deps.imageMounts, engine.rootDir);
@@ -168,7 +186,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
         if (isRunning(old.State.Status)) {
           if (!engine.cgroups.hasLearnt(cgroupParent)) engine.cgroups.learn(old.Id, old.State.Pid, cgroupParent);
           deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id, cgroupParent) });
-          return { id: old.Id, running: asInspected(replica, old) };
+          return { id: old.Id, body, running: asInspected(replica, old) };
         }
       }
       // Only what is ours may be removed: the name may have been taken by a person.

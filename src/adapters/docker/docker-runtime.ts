@@ -2,7 +2,7 @@ import type { DataPart } from '#model/backups.ts';
 import { imageFor } from '#model/image-pin.ts';
 import type { ReplicaName } from '#model/generation.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '#core/reconcile/types.ts';
-import { BOOT_LIMITS, type KillTarget } from '#model/boot-protocol.ts';
+import { BOOT_LIMITS } from '#model/boot-protocol.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ClusterId, NodeId } from '#model/ids.ts';
 import type { PauseArbiter } from '#ports/boot.ts';
@@ -18,6 +18,7 @@ import type {
   Limits,
   LogChunk,
   LogOptions,
+  Register,
   ReplicaStats,
   Runtime,
   RuntimeEvent,
@@ -35,6 +36,7 @@ import { containerLogs } from './container-logs.ts';
 import { openContainerOutput } from './container-output.ts';
 import { type ContainerSummary, LABEL, readSummary } from './container-spec.ts';
 import { containerStats } from './container-stats.ts';
+import { removeAbandonedSteps } from './container-steps.ts';
 import { ContainerStops } from './container-stops.ts';
 import { dockerClient } from './docker-client.ts';
 import { attempt, EngineApi, runtimeFailed } from './engine-api.ts';
@@ -164,7 +166,7 @@ class DockerRuntime implements Runtime {
 
   start(
     replica: DesiredReplica,
-    register: (how: KillTarget) => Promise<void>,
+    register: Register,
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica> {
@@ -226,7 +228,12 @@ class DockerRuntime implements Runtime {
   async list(signal: AbortSignal): Promise<readonly ObservedReplica[]> {
     const engine = await this.#opened(signal);
     const { cgroups, pins } = engine;
-    const summaries = (await this.#summaries(signal)).filter((s) => !this.#removals.has(s.Id));
+    const all = await this.#summaries(signal);
+    await attempt(
+      'pre_start steps',
+      removeAbandonedSteps(this.#api, engine, all, (id) => this.#starting.has(id)),
+    );
+    const summaries = all.filter((s) => !this.#removals.has(s.Id) && s.Labels[LABEL.replica] !== '');
     await attempt('anonymous volumes', this.#imageVolumes.rescue(summaries, signal));
     await learnStarts(this.#api, engine, this.#state, summaries, signal);
     const replicas: ObservedReplica[] = [];

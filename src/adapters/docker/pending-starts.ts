@@ -1,10 +1,11 @@
 import { imageFor } from '#model/image-pin.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '#core/reconcile/types.ts';
-import { BOOT_LIMITS, type KillTarget } from '#model/boot-protocol.ts';
+import { BOOT_LIMITS } from '#model/boot-protocol.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { Log } from '#ports/log.ts';
+import type { Register } from '#ports/runtime.ts';
 import { findInheritance } from './container-files.ts';
 import type { ContainerRemovals } from './container-removal.ts';
 import type { Owner } from './container-spec.ts';
@@ -61,7 +62,7 @@ export class PendingStarts {
   /** Joins the replica's start if one is already in progress. */
   start(
     replica: DesiredReplica,
-    register: (how: KillTarget) => Promise<void>,
+    register: Register,
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica> {
@@ -79,19 +80,21 @@ export class PendingStarts {
   async #start(
     replicaId: ReplicaId,
     replica: DesiredReplica,
-    register: (how: KillTarget) => Promise<void>,
+    register: Register,
     signal: AbortSignal,
     ready: Promise<void> | undefined,
   ): Promise<ObservedReplica> {
     const { api, owner, state, images, removals, ending, log } = this.#deps;
     let leave: (() => void) | undefined;
-    const untilReady = async (): Promise<void> => {
-      // Data may take long to come: others start meanwhile.
+    const outsideQueue = async <T>(work: () => Promise<T>): Promise<T> => {
       leave?.();
       leave = undefined;
-      if (ready !== undefined) await unlessAborted(ready, signal);
+      const result = await work();
       leave = await this.#slots.acquire(signal);
+      return result;
     };
+    // Data may take long to come: others start meanwhile.
+    const untilReady = ready && (() => outsideQueue(() => unlessAborted(ready, signal)));
     try {
       const engine = await this.#deps.engine(signal);
       if (state.containers.size >= BOOT_LIMITS.replicas)
@@ -109,7 +112,7 @@ export class PendingStarts {
         return removals.surely(id, engine.cgroups.target(id, replica.spec.cgroupParent));
       };
       return await startContainer(
-        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove, inheritance },
+        { api, engine, owner, state, log, imageMounts, untilReady, remove, inheritance, outsideQueue },
         replica,
         register,
         signal,

@@ -1,5 +1,6 @@
 import { isAffected } from '#model/machine-faults.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
+import { stopTimeMs } from '#model/task-hooks.ts';
 import { closeCause } from '../state/causes.ts';
 import { dataLocation } from '../state/data-location.ts';
 import type { MasterContext } from './types.ts';
@@ -31,7 +32,7 @@ export function evacuationLimit(
 ): EvacuationLimit | undefined {
   const slotState = slot.state;
   if (slotState.kind !== 'closed' || !slotState.evacuate) return undefined;
-  const after = (ms: number): number => slotState.at + task.spec.stopGraceMs + ms - wall;
+  const after = (ms: number): number => slotState.at + stopTimeMs(task.spec) + ms - wall;
   const data = dataLocation(state, task, slot);
   const hasOtherCopy =
     data.kind === 'replicated' && !data.isShared && data.inSync.some((node) => node !== slotState.node);

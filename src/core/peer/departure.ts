@@ -3,6 +3,7 @@ import type { Command } from '#model/commands.ts';
 import type { ReplicaFact, NodeFacts } from '#model/facts.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { Maintenance } from '#model/records.ts';
+import { stopTimeMs } from '#model/task-hooks.ts';
 import type { SlotKey } from '../lease/types.ts';
 import { replicaOf } from '../master/slots.ts';
 import { isShuttingDown } from '../state/shutdown.ts';
@@ -120,7 +121,7 @@ export function createDeparture(ctx: PeerContext, parts: Parts): Departure {
   /** Without a master there is neither a move nor a backup, and the leases leave little time to stop. */
   function beginMoves(hasMaster: boolean): void {
     const specs = ownSlots(ctx).flatMap(({ taskId }) => ctx.state().tasks.get(taskId)?.spec ?? []);
-    const limitMs = Math.max(MOVE_MS.least, MOVE_MS.most - Math.max(0, ...specs.map((spec) => spec.stopGraceMs)));
+    const limitMs = Math.max(MOVE_MS.least, MOVE_MS.most - Math.max(0, ...specs.map((spec) => stopTimeMs(spec))));
     at.stop = hasMaster && specs.some((spec) => spec.backup !== undefined) ? since + limitMs : since;
     phase = 'moving';
   }
@@ -134,7 +135,7 @@ export function createDeparture(ctx: PeerContext, parts: Parts): Departure {
     if (phase !== 'stopping') return;
     const active = activeReplicas(ctx, parts);
     for (const { taskId, state } of active) {
-      longestGraceMs = Math.max(longestGraceMs, ctx.state().tasks.get(taskId)?.spec.stopGraceMs ?? 0);
+      longestGraceMs = Math.max(longestGraceMs, stopTimeMs(ctx.state().tasks.get(taskId)?.spec ?? { stopGraceMs: 0 }));
       // Its machine may still be copying its data.
       if (state === 'running') at.running = Math.min(ctx.now(), since + MOVE_MS.most);
       at.active = ctx.now();

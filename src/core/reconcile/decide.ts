@@ -138,13 +138,20 @@ function gone(ctx: ReconcileState, replica: Replica): void {
 
 export function stop(ctx: ReconcileState, replica: Replica, graceful: boolean, reason: string): void {
   if (!graceful && mayRun(replica) && replica.phase !== 'starting') ctx.report(replica, 'killed', reason);
+  const wasRunning = replica.phase === 'running';
   replica.phase = 'stopping';
   replica.stopTries = 0;
   ctx.timers.delete(`h${replica.id}`);
-  sendStop(ctx, replica, graceful, reason);
+  sendStop(ctx, replica, graceful, reason, wasRunning);
 }
 
-export function sendStop(ctx: ReconcileState, replica: Replica, graceful: boolean, reason: string): void {
+export function sendStop(
+  ctx: ReconcileState,
+  replica: Replica,
+  graceful: boolean,
+  reason: string,
+  wasRunning = false,
+): void {
   if (!graceful && replica.graceful && replica.stopsOut > 0)
     ctx.report(replica, 'killed', `while it was stopping: ${reason}`);
   replica.stopsOut++;
@@ -155,6 +162,9 @@ export function sendStop(ctx: ReconcileState, replica: Replica, graceful: boolea
   const stopSignal = replica.spec?.stopSignal ?? UNKNOWN_STOP.signal;
   const graceMs = ctx.graces?.get(replica.id) ?? replica.spec?.stopGraceMs ?? UNKNOWN_STOP.graceMs;
   replica.graceMs = graceMs;
+  const { spec } = replica;
+  // Not without a lease, nor beside the replica that has taken its place.
+  const mayRunHooks = wasRunning && graceful && graceMs > 0 && !replica.lost;
   ctx.effects.push({
     type: 'stop',
     replicaId: replica.id,
@@ -164,6 +174,7 @@ export function sendStop(ctx: ReconcileState, replica: Replica, graceful: boolea
     graceMs,
     reason,
     keep: replica.lost,
+    ...(mayRunHooks && spec?.preStop !== undefined && { spec }),
   });
 }
 

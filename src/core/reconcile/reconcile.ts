@@ -24,6 +24,7 @@ import {
   waitsFor,
 } from './decide.ts';
 import { onFinalBackup, requestFinalBackup } from './final-backup.ts';
+import { onPostStart, onPostStartEnded } from './hooks.ts';
 import { ReconcileState, type RuntimeKind } from './reconcile-state.ts';
 import { onStartFailed } from './start-failure.ts';
 import type {
@@ -119,7 +120,7 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
       onRuntimeDown(ctx, event.runtime, event.reason);
       return;
     case 'started':
-      onStarted(ctx, event.replica);
+      onStarted(ctx, event);
       return;
     case 'lease':
       onLease(ctx, event);
@@ -129,6 +130,7 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
         if (isSuccessor(replica) && replica.health === 'starting' && !replica.healthOut) healthTimer(ctx, replica);
       return;
     case 'launching':
+    case 'hook-ended':
     case 'incident':
     case 'restart':
     case 'start-progress':
@@ -163,6 +165,9 @@ function onReplicaEvent(ctx: ReconcileState, replica: Replica, event: ReplicaEve
     case 'launching':
       replica.isLaunching = true;
       ctx.dirty.add(replica);
+      return;
+    case 'hook-ended':
+      onPostStartEnded(ctx, replica, event.error);
       return;
     case 'start-progress':
       if (replica.phase !== 'starting' || replica.error === event.words) return;
@@ -366,7 +371,7 @@ function startAnswered(ctx: ReconcileState, replica: Replica): void {
   ctx.startsOut--;
 }
 
-function onStarted(ctx: ReconcileState, found: ObservedReplica): void {
+function onStarted(ctx: ReconcileState, { replica: found, hasHook }: EventOf<'started'>): void {
   const replica = ctx.replicas.get(formatReplicaId(found)) ?? ctx.add(found, found.runtime);
   startAnswered(ctx, replica);
   replica.present = true;
@@ -379,6 +384,7 @@ function onStarted(ctx: ReconcileState, found: ObservedReplica): void {
     const early = replica.exit;
     started(ctx, replica);
     replica.error = found.note ?? '';
+    if (hasHook) onPostStart(replica);
     if (early !== undefined || !found.running) ended(ctx, replica, early ?? { exitCode: found.exitCode, error: '' });
   } else if (found.running && replica.phase !== 'ended') adopt(ctx, replica);
 }

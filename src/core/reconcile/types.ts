@@ -126,7 +126,10 @@ export type ReconcileEvent =
     }
   /** The start of an exclusive replica has prepared all that runs nothing, and now needs its lease. */
   | { readonly type: 'launching'; readonly replicaId: ReplicaId }
-  | { readonly type: 'started'; readonly replica: ObservedReplica }
+  /** `hasHook`: its `postStart` hooks run now, and `hook-ended` follows unless it is stopped first. */
+  | { readonly type: 'started'; readonly replica: ObservedReplica; readonly hasHook?: true }
+  /** An empty `error` means success. */
+  | { readonly type: 'hook-ended'; readonly replicaId: ReplicaId; readonly error: string }
   /** Progress text of a slow start, for users. May be sent repeatedly. */
   | {
       readonly type: 'start-progress';
@@ -195,6 +198,8 @@ export type ReconcileEffect =
       readonly reason: string;
       /** Keep the replica's data on this machine, as a branch. */
       readonly keep: boolean;
+      /** Set if its `preStop` hooks are to run. */
+      readonly spec?: TaskSpec;
     }
   | { readonly type: 'check-health'; readonly replicaId: ReplicaId; readonly replica: DesiredReplica }
   /** Save the results of a run that has exited for good. Answered by backed-up. */

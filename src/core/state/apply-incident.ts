@@ -16,6 +16,7 @@ const VERBS: Readonly<Record<IncidentKind, string>> = {
   'backup-failed': 'is not finished, because its results could not be saved',
   rebooted: 'was interrupted',
   'peer-restarted': 'was interrupted',
+  'hook-failed': 'has a failed hook',
 };
 
 /** Records an incident in the task's history and as an event. Accepts old generations: reports can arrive late. */

@@ -3,6 +3,7 @@ import type { NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { keepsLayer, type TaskSpec } from '#model/task-spec.ts';
 import { nextSpecVersion, taskAt } from '#model/task-update.ts';
+import { stopTimeMs } from '#model/task-hooks.ts';
 import { whyNotRunnable } from './adoptions.ts';
 import type { ClusterState } from './types.ts';
 import { volumeHolds } from './volume-holds.ts';
@@ -88,7 +89,7 @@ export function orderedGraceMs(task: TaskRecord | undefined, specVersion: number
 
 /** How long the task's replicas may take to stop. */
 export const longestGraceMs = ({ spec, stopOrder }: TaskRecord): number =>
-  Math.max(spec.stopGraceMs, stopOrder?.graceMs ?? 0);
+  stopTimeMs(spec, Math.max(spec.stopGraceMs, stopOrder?.graceMs ?? 0));
 
 /** Whether another task waits for this one to complete. */
 export const isAwaited = (state: Pick<ClusterState, 'tasks'>, { name }: TaskSpec): boolean =>

@@ -9,6 +9,7 @@ import { isAddedOwner, SEED_CONTENT } from '#model/task-mounts.ts';
 import { networksOf } from '#model/task-network.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { NetworkAttachment, TaskSpec } from '#model/task-spec.ts';
+import { hasPrivilegedHook } from '#model/task-hooks.ts';
 import { forbidden, isOwn, originalOf, type Scope, specsOf, stackOfName, taskNameProblem } from './scope.ts';
 
 // What a limited token may put into a task. FIELDS has a rule for every field of a spec: add new rules there.
@@ -26,6 +27,7 @@ type Rule = (subject: Subject) => string | false | undefined;
 
 const free: Rule = () => undefined;
 const hostAccess: Rule = () => 'it gives access to the machine';
+const privilegedHook: Rule = ({ spec }) => hasPrivilegedHook(spec) && 'a privileged hook gives access to the machine';
 /** For what affects others but gives no access: once an unlimited token has deployed a value, a limited one may keep it. */
 const unlessDeployed =
   (rule: Rule): Rule =>
@@ -62,6 +64,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   ports: unlessDeployed(({ scope, spec }) =>
     first(spec.ports, ({ hostIp }) =>
       hostIp !== undefined && specsOf(scope).some(({ address }) => address === hostIp) && `${hostIp} is a floating address`)),
+  macAddress: unlessDeployed(() => 'it could be that of another container'),
   priority: unlessDeployed(({ spec }) => spec.priority > 0 && 'above 0 it evicts other tasks'),
   oomScoreAdj: unlessDeployed(({ spec }) => (spec.oomScoreAdj ?? 0) < 0 && 'below 0 other tasks are killed first'),
   labels: ({ spec }) => first(Object.keys(spec.labels), (key) => /^(org\.)?task-org\./.test(key) && `${key} is reserved`),
@@ -84,6 +87,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
     subject.spec.deviceRequests?.some(({ driver = 'nvidia', options }) => driver !== 'nvidia' || options !== undefined) && hostAccess(subject),
   oomKillDisable: unlessDeployed(() => 'other tasks are killed in its place'),
   cpuRtRuntime: unlessDeployed(() => 'real-time scheduling can halt other tasks'),
+  preStart: privilegedHook, postStart: privilegedHook, preStop: privilegedHook,
   copyOf: () => 'only task-org try makes copies',
   // `checkSpecs` checks it first.
   stack: free,
@@ -97,7 +101,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   stopSignal: free, stopSignalExplicit: free, stopGraceMs: free, healthCheck: free, imageHealthCheck: free,
   onPartition: free, onNodeLoss: free, backup: free, replication: free, noReplication: free, noBackup: free,
   domainname: free, tmpfs: free, init: free, readOnly: free, tty: free, stdinOpen: free, expose: free, extraHosts: free,
-  dns: free, dnsSearch: free, dnsOpt: free, sysctls: free, capDrop: free, groupAdd: free, ipcShareable: free,
+  links: free, dns: free, dnsSearch: free, dnsOpt: free, sysctls: free, capDrop: free, groupAdd: free, ipcShareable: free,
 };
 
 /** All others must be empty, since the owner of a group is a process of the machine. */

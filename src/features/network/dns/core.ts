@@ -33,6 +33,10 @@ export interface TaskEntry {
   readonly hostname?: string | undefined;
   /** Of a Compose service: how many replicas it has. */
   readonly composeReplicas?: number;
+  /** Its aliases yield to those of other tasks. */
+  readonly isStopped?: boolean;
+  /** Names that only its own containers resolve, as `NAME:ALIAS`. */
+  readonly links?: readonly string[] | undefined;
   readonly vip?: string | undefined;
   readonly floatingAddress?: string | undefined;
   /** Empty: it uses its machine's network. */
@@ -82,7 +86,7 @@ export function buildZone(directory: Directory): Zone {
     if (local.size === 0) continue;
     if (task.networks.length === 0) networks.get(HOST_NETWORK)?.push(...records);
     for (const { name, aliases } of task.networks) {
-      networks.get(name)?.push(...internalRecords(task, aliases));
+      (task.isStopped ? implied : networks).get(name)?.push(...internalRecords(task, aliases));
       implied.get(name)?.push(...impliedRecords(task));
     }
   }
@@ -100,6 +104,8 @@ export function buildZone(directory: Directory): Zone {
     external.push(...records);
     networks.get(HOST_NETWORK)?.push(...records);
   }
+  for (const task of tasks.filter((one) => local.has(linksNetwork(one))))
+    networks.set(linksNetwork(task), linkRecords(task, networks));
   return {
     domain,
     machines: [address('master', master?.addresses ?? []), ...machines.flatMap(machineRecords)],
@@ -107,6 +113,23 @@ export function buildZone(directory: Directory): Zone {
     networks: [...networks],
     clients: containers,
   };
+}
+
+const networksOf = (task: TaskEntry | undefined): string[] => [
+  ...(task?.networks ?? []).map(({ name }) => name),
+  HOST_NETWORK,
+];
+
+/** Has the task's links, and is searched before its networks. */
+const linksNetwork = ({ name }: TaskEntry): string => `(links of ${name})`;
+
+/** A link to a name that none of the task's networks has gets no record. */
+function linkRecords(task: TaskEntry, networks: ReadonlyMap<string, readonly ZoneRecord[]>): ZoneRecord[] {
+  return (task.links ?? []).flatMap((link) => {
+    const [target, alias = ''] = link.split(':').map(dnsName);
+    const found = networksOf(task).map((name) => (networks.get(name) ?? []).filter((record) => record.name === target));
+    return (found.find((records) => records.length > 0) ?? []).map((record) => ({ ...record, name: dnsName(alias) }));
+  });
 }
 
 function zoneClient(
@@ -118,7 +141,7 @@ function zoneClient(
   const numbered = task?.composeReplicas === undefined ? undefined : numberedName(task, slot);
   return {
     address,
-    networks: [...(task?.networks ?? []).map((network) => network.name), HOST_NETWORK],
+    networks: [...(task?.links ? [linksNetwork(task)] : []), ...networksOf(task)],
     vip: task?.vip,
     siblings: others.slice(0, MAX_SIBLINGS),
     names: [`${slot}.${dnsName(name)}`, ...(numbered === undefined || tasks.has(numbered) ? [] : [numbered])],

@@ -240,6 +240,8 @@ function taskEntry(
   return {
     name: spec.name,
     hostname: spec.hostname,
+    links: spec.links,
+    isStopped: state.tasks.get(service.id)?.desired === 'stopped',
     ...(spec.service !== undefined && { composeReplicas: spec.replicas }),
     vip,
     floatingAddress: spec.address,

@@ -89,3 +89,14 @@ test('relays no IPv4 client that the kernel should have redirected', () => {
   const clients = ['127.0.0.1', '::ffff:127.0.0.1', '::1', 'fd00::2', '192.0.2.9', '::ffff:192.0.2.9', undefined];
   expect(clients.filter((one) => isRelayedClient(one))).toEqual(clients.slice(0, 4));
 });
+
+test('shares the mDNS port with a program that holds it as the peer does', async () => {
+  const mdns = createSocket({ type: 'udp4', reuseAddr: true });
+  onTestFinished(() => void mdns.close());
+  await once(mdns.bind(5353, '127.0.0.2'), 'listening');
+  const ports = [{ everyMachine: true, hostIp: '127.0.0.2', protocol: 'udp', host: 5353, container: 5353 }];
+  const ingress = new IngressPorts();
+  onTestFinished(async () => void (await ingress.sync([])));
+  const reserved = await ingress.sync([{ vip: host, spec: { name: 'home', ports } } as unknown as Service]);
+  expect([...reserved]).toEqual(['127.0.0.2:5353/udp']);
+});

@@ -4,6 +4,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { bindingAt } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { containerEnv } from '#model/task-hooks.ts';
 import { portBindings, variablesOf, wordsOf } from './inspection.ts';
 import type { ServiceContainer } from './inventory.ts';
 
@@ -53,8 +54,9 @@ const listing = (start: string, names: readonly string[], end: string): string[]
 
 function environmentDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo, image: Docker.ImageInspectInfo) {
   const actual = variablesOf(container.Config.Env);
-  const wanted = new Map([...variablesOf(image.Config?.Env), ...Object.entries(spec.env)]);
-  const added = Object.keys(spec.env).filter((name) => !actual.has(name));
+  const env = containerEnv(spec.env);
+  const wanted = new Map([...variablesOf(image.Config?.Env), ...Object.entries(env)]);
+  const added = Object.keys(env).filter((name) => !actual.has(name));
   const missing = [...actual.keys()].filter((name) => !wanted.has(name));
   const changed = [...actual].flatMap(([name, value]) => ((wanted.get(name) ?? value) === value ? [] : name));
   const emptied = changed.filter((name) => wanted.get(name) === '');

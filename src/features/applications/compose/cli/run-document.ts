@@ -119,6 +119,7 @@ export function oneOffDocument(document: Fields, service: Service, options: OneO
     ...(options.deps && { dependsOn }),
     networks: networks?.map((one) => (typeof one === 'string' ? one : attachment(one))),
     volumes: volumes.filter(({ path }) => !isTemporary(path)),
+    macAddress: undefined,
     replicas: 1,
     restart: 'no',
     backup: 'off',

@@ -72,6 +72,15 @@ const updatesFailed = (tasks: readonly ServiceView[]): TaskOrgError =>
 const UNHEALTHY_NOTE =
   'It is left running and may still be converting its data; the deployment continues once a check passes';
 
+/** As in Docker, a failed `post_start` fails the command that started the service, which keeps running. */
+function checkHooks(tasks: readonly ServiceView[], steps: DeployView['steps']): void {
+  const started = tasks.filter(
+    ({ name }) => !steps.some(({ task, action }) => task === name && action === 'unchanged'),
+  );
+  const failed = started.find(({ slots }) => slots.some((slot) => replicaCauseOf(slot)?.kind === 'hook-failed'));
+  if (failed !== undefined) throw notUp('runtime_failed', failed);
+}
+
 /** As in Docker, an unhealthy service fails the command only if something waits for its health. */
 function checkHealth(tasks: readonly ServiceView[], mustBeHealthy: boolean): void {
   for (const { name, service, progress, unhealthyDependency } of tasks) {
@@ -122,6 +131,7 @@ export async function waitForStack(
     const failed = tasks.filter((task) => hasFailedUpdate(task, steps) && !mayRecover(task, steps));
     if (failed.some(isReturning) && !poll.isOverdue) continue;
     if (failed.length > 0) throw updatesFailed(failed);
+    checkHooks(tasks, steps);
     checkHealth(tasks, healthy);
     const unhealthy = tasks.filter(({ progress }) => progress === 'unhealthy');
     const open = tasks.filter(

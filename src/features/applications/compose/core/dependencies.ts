@@ -7,6 +7,7 @@ import type { NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import type { Dependency } from '#model/task-stack.ts';
 import { runsCurrentSpec, taskAt } from '#model/task-update.ts';
+import { hasFailedPreStart } from '#core/state/pre-start.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { stacks } from '../model.ts';
 
@@ -22,7 +23,8 @@ export function unmetDependency(
 ): { readonly reason: string; readonly cause: ReplicaCause } | undefined {
   for (const { task: name, condition = 'started', required = true } of dependencies) {
     const task = taskNamed(state, name);
-    const isMet = (slot: SlotRecord): boolean => task !== undefined && meets(facts, task, slot, condition);
+    const isMet = (slot: SlotRecord): boolean =>
+      task !== undefined && meets(facts, task, slot, condition) && !hasFailedPreStart(state, task, slot.slot);
     // One working replica serves its dependents, but a job is complete only when all are.
     if (task?.slots.every(isMet) || (condition !== 'completed' && task?.slots.some(isMet))) continue;
     const obstacle = obstacleOf(facts, task, condition);
@@ -84,6 +86,7 @@ export function meets(
       replica.slot === slot &&
       runsCurrentSpec(taskAt(task, slot), replica) &&
       sameGeneration(replica.generation, generation) &&
+      replica.cause?.kind !== 'hook' &&
       (condition === 'started'
         ? replica.state === 'running' || replica.restarts > 0
         : replica.state === 'running' && (replica.health === 'healthy' || replica.health === 'none')),

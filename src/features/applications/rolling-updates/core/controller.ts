@@ -12,6 +12,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { replicaCauseOf } from '#model/released/causes.ts';
 import { runsCurrentSpec } from '#model/task-update.ts';
 import { DEFAULT_UPDATE_POLICY, type UpdatePolicy } from '#model/update-policy.ts';
+import { stopTimeMs } from '#model/task-hooks.ts';
 import { heldSlots, MAX_MESSAGE, NO_DATA_ROLLBACK_VERSION, type Rollout, rollouts } from '../model.ts';
 import { advanceRollout, type Step } from './commands.ts';
 import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
@@ -79,6 +80,11 @@ function judgeReplica(view: View, slot: number): UpdateCheck {
     // A migration has no deadline.
     view.resetTimer(`waiting ${slot}`);
   }
+  if (cause?.kind === 'hook-failed') return failure(fact?.error ?? '');
+  if (cause?.kind === 'hook') {
+    view.resetTimer(`waiting ${slot}`);
+    return 'waiting';
+  }
   // The time in its machine's start queue says nothing about the new version.
   if (fact !== undefined && isQueued(fact)) view.resetTimer(`waiting ${slot}`);
   if (fact !== undefined && awaitsFirstPass(task.spec, fact)) {
@@ -97,9 +103,9 @@ function judgeReplica(view: View, slot: number): UpdateCheck {
   const hasFailedChecks = isUnhealthy || cause?.kind === 'unhealthy';
   if (isFailing && (hasFailedChecks || elapsed(`failing ${slot}`) >= FAILURE_GRACE_MS))
     return failure(fact?.error || (isUnhealthy ? 'unhealthy' : `exited with code ${fact?.exitCode}`));
-  const { stopGraceMs, healthCheck } = task.spec;
+  const { healthCheck } = task.spec;
   const expectedMs =
-    stopGraceMs + policy.monitorMs + (healthCheck ? healthCheck.startPeriodMs + healthCheck.intervalMs : 0);
+    stopTimeMs(task.spec) + policy.monitorMs + (healthCheck ? healthCheck.startPeriodMs + healthCheck.intervalMs : 0);
   if (elapsed(`waiting ${slot}`) < expectedMs + policy.timeoutMs) return 'waiting';
   return failure(`not healthy within ${policy.timeoutMs / 1000} s (${fact?.error || fact?.state || 'not started'})`);
 }

@@ -26,6 +26,8 @@ const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   'cgroupParent',
   ...(['cpus', 'cpuset', 'memoryBytes', 'reservations', 'pidsLimit', 'shmSize', 'ulimits', 'logging'] as const),
   ...(['ports', 'expose', 'networks', 'labels', 'healthCheck', 'imageHealthCheck', 'dependsOn', 'job'] as const),
+  'preStop',
+  'macAddress',
   ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs', 'oomScoreAdj'] as const),
   ...(['replicas', 'mode', 'maxReplicasPerNode', 'constraints', 'priority', 'onPartition', 'onNodeLoss'] as const),
   ...(['backup', 'noBackup', 'replication', 'noReplication', 'imagePins', 'domains', 'publishOn', 'runsWith'] as const),

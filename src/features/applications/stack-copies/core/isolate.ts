@@ -27,6 +27,7 @@ const KEPT_FIELDS = [
   ...(['hostname', 'domainname', 'tmpfs', 'shmSize', 'ulimits', 'pidsLimit', 'init', 'readOnly', 'tty'] as const),
   ...(['stdinOpen', 'expose', 'extraHosts', 'dnsSearch', 'dnsOpt', 'capDrop', 'groupAdd', 'ipcShareable'] as const),
   ...(['tmpfsVolumes', 'containerRuntime', 'cpuPeriod', 'cpuQuota', 'memswapLimit', 'storageOpt'] as const),
+  'links',
 ] satisfies readonly (keyof TaskSpec)[];
 
 export interface Isolation {
@@ -113,6 +114,8 @@ export function privileges(spec: TaskSpec) {
   const hasNetAdmin = spec.capAdd?.some((name) => capabilityName(name) === 'NET_ADMIN');
   return {
     fields: {
+      ...(spec.preStart && { preStart: spec.preStart.map(({ privileged: _, ...step }) => step) }),
+      ...(spec.postStart && { postStart: spec.postStart.map(({ privileged: _, ...hook }) => hook) }),
       ...(capAdd.length > 0 && { capAdd }),
       ...(securityOpt.length > 0 && { securityOpt }),
       ...(sysctls.length > 0 && { sysctls: Object.fromEntries(sysctls) }),

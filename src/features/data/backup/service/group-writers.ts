@@ -90,9 +90,15 @@ class GroupWriters {
     return [...new Set(members.values())].flatMap((kind) => this.#ctx.runtime(kind) ?? []);
   }
 
-  /** Waits for earlier turns of the other kind in this group. Turns of the same kind run concurrently. */
+  /**
+   * Waits for earlier turns of the other kind in this group. Turns of the same kind run concurrently. A snapshot takes its turn only
+   * once no start is in progress: a start may last as long as a `preStart` step, which may need another member to start.
+   */
   async #inTurn<T>(group: string, kind: Turn['kind'], signal: AbortSignal, work: () => Promise<T>): Promise<T> {
-    const earlier = [...this.#turns].filter((turn) => turn.group === group && turn.kind !== kind);
+    const others = (): Turn[] => [...this.#turns].filter((turn) => turn.group === group && turn.kind !== kind);
+    while (kind === 'snapshot' && others().length > 0)
+      await unlessAborted(Promise.all(others().map((other) => other.done)), signal);
+    const earlier = others();
     const { promise: done, resolve } = Promise.withResolvers<void>();
     const turn = { group, kind, done };
     this.#turns.add(turn);

@@ -5,6 +5,7 @@ import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/rep
 import { partsOfDataSet } from '#model/backups.ts';
 import type { LogIndex, TaskId } from '#model/ids.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
+import { stopTimeMs } from '#model/task-hooks.ts';
 import { assignedTo, markSaved } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
@@ -85,7 +86,7 @@ export class MountReconciler {
       tracked.users.add(id);
       tracked.runtimes.add(spec.runtime);
     }
-    if (tasks.length > 0) tracked.graceMs = Math.max(...tasks.map(({ spec }) => spec.stopGraceMs));
+    if (tasks.length > 0) tracked.graceMs = Math.max(...tasks.map(({ spec }) => stopTimeMs(spec)));
     return tracked;
   }
 

@@ -224,6 +224,9 @@ function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | u
         `address ${address} belongs to a machine or to the service network; choose a free LAN address`,
       );
   }
+  const { macAddress } = spec;
+  const sameMac = macAddress && findOther((other) => other.macAddress === macAddress);
+  if (sameMac) return refused('refused', `MAC address ${macAddress} is taken by task ${sameMac}; choose another`);
   const conflict = fixedAddressConflict(state, id, spec);
   if (conflict !== undefined) return refused('refused', conflict);
   if (range && needsVip(spec) && !vips.get(state, id) && vips.all(state).size >= vipCapacity(range))

@@ -14,6 +14,8 @@ import { attempt } from './programs.ts';
 import { isRelayedClient, relayUdp } from './udp-relay.ts';
 
 const MAX_RELAYED_CONNECTIONS = 1024;
+/** Shared by the programs that use it, such as this peer. They use multicast, which our rules do not capture. */
+const MDNS_PORT = 5353;
 
 type IngressPort = Service['spec']['ports'][number] & {
   readonly vip: string;
@@ -33,7 +35,7 @@ const keyOf = (port: IngressPort): string =>
 
 async function bindUdp(port: number, address = '0.0.0.0'): Promise<Socket | undefined> {
   const type = isIpv6(address) ? 'udp6' : 'udp4';
-  const socket = createSocket({ type, ipv6Only: type === 'udp6' }).on('error', () => {});
+  const socket = createSocket({ type, ipv6Only: type === 'udp6', reuseAddr: port === MDNS_PORT }).on('error', () => {});
   return once(socket.bind(port, address), 'listening').then(
     () => socket,
     () => void socket.close(),
@@ -91,10 +93,9 @@ export class IngressPorts {
     const socket = await bindUdp(port, address);
     if (socket === undefined) throw new Error(`cannot bind UDP port ${port}`);
     this.#newUdpPorts.push(port);
-    // The machine may have no IPv6.
-    const sockets = [socket, address === undefined ? await bindUdp(port, '::') : undefined].filter(
-      (one) => one !== undefined,
-    );
+    // The machine may have no IPv6. On the mDNS port, the relay would pass on the LAN's IPv6 multicast.
+    const hasIpv6 = address === undefined && port !== MDNS_PORT;
+    const sockets = [socket, hasIpv6 ? await bindUdp(port, '::') : undefined].filter((one) => one !== undefined);
     for (const one of sockets)
       relayUdp(
         one,
