@@ -35,7 +35,7 @@ export function readPorts(entries: TaskDocument['ports'], runtime: TaskSpec['run
 }
 
 function readLongForm(entry: Extract<NonNullable<TaskDocument['ports']>[number], object>): Port {
-  const { mode, everyMachine, inherited, explicit, ...port } = entry;
+  const { mode, everyMachine, inherited, explicit, limited, ...port } = entry;
   return {
     host: 0,
     protocol: 'tcp',
@@ -44,6 +44,7 @@ function readLongForm(entry: Extract<NonNullable<TaskDocument['ports']>[number],
     ...(everyMachine && { everyMachine }),
     ...(inherited && { inherited }),
     ...(explicit && { explicit }),
+    ...(limited && { limited }),
   };
 }
 

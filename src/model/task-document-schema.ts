@@ -50,6 +50,11 @@ const Port = Type.Union(
         explicit: Type.Optional(
           Type.Boolean({ description: "An adopted stack's file asks for everyMachine. Set by compose up." }),
         ),
+        limited: Type.Optional(
+          Type.Boolean({
+            description: "everyMachine holds only for the stack's first machine and the task's own. Set by compose up.",
+          }),
+        ),
         family: Type.Optional(
           OneOf(['ipv4', 'ipv6', 'both'], 'Without hostIp: answers at all addresses of this kind.'),
         ),

@@ -87,6 +87,8 @@ export const PortSpec = Closed({
   inherited: Type.Optional(Type.Literal(true)),
   /** The owner of an adopted stack has asked for `everyMachine`, which is otherwise limited there. Since version 15. */
   explicit: Type.Optional(Type.Literal(true)),
+  /** `everyMachine` is a default, and opens it only where its clients are, as in an adopted stack. Since version 15. */
+  limited: Type.Optional(Type.Literal(true)),
 });
 export const VolumeMount = Closed({
   name: Type.String({ pattern: NAME_PATTERN }),

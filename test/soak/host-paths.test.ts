@@ -109,6 +109,34 @@ describe.skipIf(lacks('soak', 'lab'))('host paths', { timeout: TEST_MS }, () => 
     await compose(1, 'down');
   });
 
+  it("services keep their machine's time zone and loopback port after a move, and one that uses the machine stays", async () => {
+    await shell(2, 'rm -f /etc/localtime; echo home >/etc/localtime');
+    const web = {
+      ...service('/etc/localtime:/etc/localtime:ro'),
+      command: 'busybox httpd -f -p 80 -h /etc',
+      stop_signal: 'SIGKILL',
+      ports: ['127.0.0.1:8099:80'],
+    };
+    const agent = { ...service(), extra_hosts: ['host.docker.internal:host-gateway'] };
+    const zoneOn = async (host: number): Promise<string> =>
+      (await lab.exec(host, ['curl', '-sm', '2', '--noproxy', '*', 'http://127.0.0.1:8099/localtime'])).stdout.trim();
+    // As an earlier release deployed it.
+    const earlier = project('tied', { web, agent }, { 'x-task-org': { loopbackOnEveryMachine: false } });
+    expect(await earlier.up(2)).toContain('agent stays on node2');
+    const { up, compose } = project('tied', { web, agent });
+    await up(1);
+    expect(await hostsOf('tied-agent')).toEqual([2]);
+    expect(await taskOrg(1, ['what-if', 'node2'])).toContain('host.docker.internal leads to that machine');
+    expect(await taskOrg(1, ['status'])).toContain('tied-agent on node2, without failover');
+    for (const host of [2, 3]) {
+      if ((await hostsOf('tied-web')).join() !== `${host}`)
+        expect(await taskOrg(1, ['migrate', 'tied-web', '--to', `node${host}`])).not.toContain('FAILED');
+      await expect.poll(() => Promise.all([zoneOn(1), zoneOn(2)]), { timeout: WAIT_MS }).toEqual(['', 'home']);
+      expect(await hostsOf('tied-web')).toEqual([host]);
+    }
+    await compose(1, 'down');
+  });
+
   it('up asks when several machines have files, and follows the answer', async () => {
     for (const host of [2, 3]) await shell(host, `mkdir -p ${ROOT}/two; echo ${host} >${ROOT}/two/row`);
     const { up, compose } = project('two', { a: service(`${ROOT}/two:/data`), b: service(`${ROOT}/two:/data`) });

@@ -43,6 +43,8 @@ interface Status {
   /** When the stacks of each machine would be back after its loss. Only machines whose stacks would wait for each other are listed. */
   readonly failover?: readonly { readonly node: string; readonly stacks: readonly StackTime[] }[];
   readonly overloaded?: TaskList['overloaded'];
+  /** Running tasks that use their machine, and so do not fail over. */
+  readonly tied?: readonly { readonly name: string; readonly node: string }[];
   /** Absent without a quorum. */
   readonly capacity?: CapacityView;
   /** Without it, the rest may be out of date. */
@@ -67,7 +69,7 @@ function countEach(words: readonly string[]): Record<string, number> {
   return counts;
 }
 
-function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'failover' | 'overloaded'> {
+function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'failover' | 'overloaded' | 'tied'> {
   const timesOf = (tasks: readonly TaskView[], msOf: (task: TaskView) => number | undefined): StackTime[] =>
     stackTimes(tasks.flatMap((task) => (msOf(task) ? { name: task.stack ?? task.name, ms: msOf(task) ?? 0 } : [])));
   const queued = timesOf(items, ({ readyInMs }) => readyInMs);
@@ -81,7 +83,9 @@ function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'fai
     }))
     .filter(({ stacks }) => stacks.length > 1)
     .sort((a, b) => (b.stacks.at(-1)?.ms ?? 0) - (a.stacks.at(-1)?.ms ?? 0));
+  const tied = items.flatMap(({ name, node, isTiedToMachine }) => (isTiedToMachine && node ? { name, node } : []));
   return {
+    ...(tied.length > 0 && { tied }),
     ...(queued.length > 0 && { queued }),
     ...(failover.length > 0 && { failover }),
     ...(overloaded && { overloaded }),
@@ -89,10 +93,12 @@ function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'fai
 }
 
 /** The slowest machine's failover stands for all, and is left out while a recovery is under way. */
-function startLines({ queued, failover: [slowest] = [], overloaded = [], machines }: Status): string[] {
+function startLines({ queued, failover: [slowest] = [], overloaded = [], tied = [], machines }: Status): string[] {
   const names = machines.alive === 1 ? '' : overloaded.map(({ node }) => node).join(', ');
   const leaseMs = Math.max(0, ...overloaded.map((one) => one.leaseMs));
+  const staying = machines.alive === 1 ? [] : tied.map(({ name, node }) => `${name} on ${node}`);
   return [
+    ...(staying.length > 0 ? [`Stays     ${shortList(staying, 2)}, without failover; see task-org what-if`] : []),
     ...(queued ? [`Queued    ${listStackTimes(queued, MAX_STACKS)}`] : []),
     ...(slowest && !queued ? [`Failover  of ${slowest.node}: ${listStackTimes(slowest.stacks, MAX_STACKS)}`] : []),
     ...(names ? [`Overload  on ${names}: a failover from there waits up to ${inSeconds(leaseMs)} for the lease`] : []),

@@ -1,6 +1,7 @@
 import type { ReplicaFact } from '#model/facts.ts';
 import { type Generation, sameBase } from '#model/generation.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
+import { whyItWaits } from '#model/machine-ties.ts';
 import type { ProvisionalKey } from '#model/message-schemas.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
@@ -155,7 +156,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
       return { waits: `${name} may still have it` };
     }
     if (there.kind === 'ok') return { why: `${name} does not run it, and no master can tell it to`, about: state.node };
-    if (task.spec.onNodeLoss === 'wait') return { waits: `waits for ${name} (onNodeLoss: wait)` };
+    if (task.spec.onNodeLoss === 'wait') return { waits: `waits for ${name} (${whyItWaits(task.spec)})` };
     if (machineWithUnsavedData(ctx.state, { task, slot })) return { waits: `waits for ${name}, which has its data` };
     return { why: `${name} ${there.why}`, about: state.node };
   }

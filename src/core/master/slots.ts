@@ -9,6 +9,7 @@ import type { Condition } from './fleet.ts';
 import type { FaultVerdict } from './reported-faults.ts';
 import type { FailoverWait } from './types.ts';
 import type { MoveCause } from '#model/cause.ts';
+import { whyItWaits } from '#model/machine-ties.ts';
 import { closeCause, type Explanation, explainMove } from '../state/causes.ts';
 import { isShuttingDown } from '../state/shutdown.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -157,7 +158,7 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
       : { kind: 'place', reason, cause, about: node, close: true, drain };
   const lost = (why: Explanation, mayReturn: boolean): Need => {
     if (view.task.spec.onNodeLoss === 'wait' && mayReturn)
-      return { kind: 'wait', reason: `${why.reason}; the task waits for it (onNodeLoss: wait)` };
+      return { kind: 'wait', reason: `${why.reason}; the task waits for it (${whyItWaits(view.task.spec)})` };
     if (unlimitedHolders(view.state)(view.task, view.slot.slot) !== node)
       return adopt(view, why, node, true) ?? move(why, 'always');
     const wait = cannotFailOver(view.state, view.task.spec)

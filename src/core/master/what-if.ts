@@ -1,6 +1,7 @@
 import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import type { DurationMs, NodeId, TaskId } from '#model/ids.ts';
+import { whyItWaits } from '#model/machine-ties.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { isCopy } from '#model/task-copy.ts';
@@ -272,7 +273,7 @@ function whyNot(
   hasMajority: boolean,
 ): string | undefined {
   if (isRetriedByJob(state, task)) return 'its job is queued again, within its lossRetries';
-  if (task.spec.onNodeLoss === 'wait') return 'it waits for its machine (onNodeLoss: wait)';
+  if (task.spec.onNodeLoss === 'wait') return `it waits for its machine (${whyItWaits(task.spec)})`;
   const isHandedOver = isPlanned === true && task.spec.backup !== undefined;
   if (!isHandedOver && machineWithUnsavedData(state, { task, slot }) !== undefined)
     return 'it waits for its machine, because its volumes are not replicated';

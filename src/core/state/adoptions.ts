@@ -25,7 +25,7 @@ export const AdoptionChoices = Closed({
   live: Type.Optional(Type.Array(Str(1024), { maxItems: MAX_ADOPTED_MOUNTS })),
   /** The volumes of images. They are declared as anonymous volumes, so that they exist before any container does. */
   volumes: Type.Array(Closed({ service: Str(128), target: Str(1024) }), { maxItems: MAX_ADOPTED_MOUNTS }),
-  /** The machine that they were adopted on keeps the services which may use its devices without naming them. */
+  /** Written up to version 14, and unused. The constraints of a deployed service name its machine. */
   deviceHost: Type.Optional(Str(128)),
   /** The addresses at which Docker published those ports of a service that name none. Since version 15. */
   bindings: Type.Optional(

@@ -52,7 +52,8 @@ export function withDefaultPortAddress(
   const withDefault = (port: Port): Port => {
     if (hostIp === undefined) return { ...port, ...(family && { family }), inherited: true };
     const { mode: _mode, ...rest } = port;
-    const everyMachine = earlier?.everyMachine && canAnswerOnEveryMachine({ host: port.host, hostIp });
+    const everyMachine =
+      earlier?.everyMachine && !earlier.limited && canAnswerOnEveryMachine({ host: port.host, hostIp });
     return { ...rest, hostIp, ...(everyMachine && { everyMachine }), inherited: true };
   };
   const ports = spec.ports.map((given): Port => {

@@ -33,6 +33,8 @@ export interface ViewHook<Report = unknown> {
   warnings?(spec: TaskSpec, others: readonly TaskSpec[]): string[];
   /** About tasks that are created together. It may ask other machines. */
   creationWarnings?(specs: readonly TaskSpec[]): Promise<string[]>;
+  /** The machine where a task's stack was deployed, or will count as deployed if this peer takes the task in. */
+  originOf?(spec: TaskSpec): NodeId | undefined;
   /** About a data set that has just been restored. */
   dataWarnings?(set: DataSetId): string[];
   /** It asks that machine. */
@@ -89,6 +91,10 @@ export class FeatureViews {
 
   async creationWarnings(specs: readonly TaskSpec[]): Promise<string[]> {
     return (await Promise.all(this.#hooks.map((hook) => hook.creationWarnings?.(specs) ?? []))).flat();
+  }
+
+  originOf(spec: TaskSpec): NodeId | undefined {
+    return this.#hooks.find((hook) => hook.originOf)?.originOf?.(spec);
   }
 
   dataWarnings(set: DataSetId): string[] {

@@ -35,6 +35,7 @@ import { socketWarnings } from '#model/task-socket-view.ts';
 import { describeFault } from '#model/machine-faults.ts';
 import { activeFault, delayFaults } from './fault-view.ts';
 import { findTaskOrContainer } from './find-task.ts';
+import { withDefaultLoopbackPorts } from './default-loopback-ports.ts';
 import { withDefaultPortAddress } from './default-port-address.ts';
 
 /** How long `why` looks for the last output. */
@@ -56,7 +57,9 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
     });
   const state = ctx.driver.peer.state();
   const current = before ?? taskNamed(state, parsed.spec.name)?.spec;
-  const withPorts = withDefaultPortAddress(state, parsed.spec, before, ctx.enginePortAddress);
+  const addressed = withDefaultPortAddress(state, parsed.spec, before, ctx.enginePortAddress);
+  // An edit of a stored document gets no new default.
+  const withPorts = before ? addressed : withDefaultLoopbackPorts(state, addressed, document, current);
   const withSocket = withDefaultSocketView(ctx.driver.peer, withPorts, current);
   const view = ctx.driver.clusterView();
   const withData = withDefaultReplication(view, withSocket, document, current);

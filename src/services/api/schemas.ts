@@ -195,6 +195,9 @@ export const TaskView = Type.Object({
     }),
   ),
   hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on its machine, and in no backup' })),
+  isTiedToMachine: Type.Optional(
+    Type.Boolean({ description: "it uses its machine's devices, Docker or address, and waits for it" }),
+  ),
   noDataYet: Type.Optional(Type.Boolean({ description: 'it has never run, so its volumes hold nothing' })),
   ...SHARE_FIELDS,
   offsite: Type.Optional(OffsiteCopyView),

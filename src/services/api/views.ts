@@ -14,6 +14,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '#model/ids.ts';
+import { keptTieOf } from '#model/machine-ties.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '#model/records.ts';
 import { domainKey } from '#model/task-domains.ts';
@@ -315,6 +316,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
     unprotected: [...unprotected],
     ...(hostPaths.length > 0 && { hostPaths }),
+    ...(keptTieOf(task.spec) !== undefined && { isTiedToMachine: true }),
     ...fields,
   };
 }

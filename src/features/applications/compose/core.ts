@@ -16,6 +16,7 @@ import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask }
 export { checkDeployment, DeployBody, deploymentCommands, deployStack, dropStagedParts } from './core/commands.ts';
 export { removeStack } from './core/removal.ts';
 export { presentRevision, reservedFiles, revisionsOf } from './core/revisions.ts';
+export { withMachines } from './core/machine-ties.ts';
 export { holdersVersion } from './core/adoption.ts';
 export { checkFeatures, draftTask, type PlanStep, planDeployment } from './core/plan.ts';
 

@@ -28,6 +28,7 @@ import { allowRoutes, type IsLocalRequest } from './routes.ts';
 import { inScanOrder, scanPaths } from './scan.ts';
 import { shareFault, shareViews } from './share-problems.ts';
 import { answerSurvey, METHOD_INSPECT } from './survey.ts';
+import { withHomeTimeZone } from './time-zone.ts';
 
 export { allowsTarget } from './enforce.ts';
 export { examine } from './inspect.ts';
@@ -156,7 +157,12 @@ export function createHostAccessService(
     const hidden = given.binds === undefined ? [] : await dataDirectoryPaths(dataDir);
     const grantee = granteeIn(peer.state(), given);
     const resolved = await enforceAllowList(given, allowedTo(given), check, { hidden, grantee });
-    const spec = await hideDataDirectory(resolved, dataDir, hidden);
+    const covered = await hideDataDirectory(resolved, dataDir, hidden);
+    const spec = await withHomeTimeZone(
+      { state: peer.state(), self: peer.self, dataDir: resolve(dataDir) },
+      given,
+      covered,
+    );
     if (spec.shares === undefined) return spec;
     const binds = [...(spec.binds ?? [])];
     try {

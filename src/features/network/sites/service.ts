@@ -1,5 +1,7 @@
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { originKey, origins } from '#features/network/service-network/core.ts';
+import { firstOrigin } from './core/origins.ts';
 import { misplacement, publishedOn, relayWarnings, siteWarnings } from './core/views.ts';
 import { SiteReporter } from './service/reporter.ts';
 
@@ -16,6 +18,8 @@ export function createSiteService(ctx: FeatureContext): FeatureService {
         const fault = misplacement(peer.state(), task, slot);
         return fault === undefined ? {} : { fault };
       },
+      originOf: (spec) =>
+        (origins.get(peer.state(), originKey(spec)) ?? firstOrigin(peer.state(), spec, peer.self))?.node,
       warnings: (spec) => [siteWarnings, relayWarnings].flatMap((warn) => warn(peer.state(), spec, peer.self)),
     },
     start: () => reporter.start(),

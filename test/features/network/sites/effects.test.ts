@@ -11,7 +11,7 @@ import { serviceDirectory } from '#features/network/service-network/core.ts';
 import { asPublishedOn, type Firewall } from '#features/network/service-network/core/sites.ts';
 import { buildRules } from '#features/network/service-network/core/rules.ts';
 import { misplacement, publishedOn, publishedOnlyBy, siteWarnings } from '#features/network/sites/core/views.ts';
-import { nodeId } from '#model/ids.ts';
+import { type NodeId, nodeId } from '#model/ids.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { documentOf } from '#model/task-document-of.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -31,6 +31,15 @@ it('a machine of another site has only the loopback ports of a task in its direc
       ({ host }) => host,
     );
   expect([portsOn('b'), portsOn('vm')]).toEqual([[5432, 80], [80]]);
+});
+
+it("a limited loopback port answers on the stack's first machine and where its service runs", () => {
+  const { state, run, up } = twoHomes();
+  up('shop', 'a', { db: { ...DB, ports: [{ ...HOST_PORT, hostIp: '127.0.0.1', everyMachine: true, limited: true }] } });
+  run(assign(taskNamed(state, 'shop-db')?.id ?? expect.unreachable(), 0, 1, 'b'));
+  const isOpen = (self: NodeId): boolean =>
+    serviceDirectory({ self, state, facts: new Map(), members: new Map() })[0]?.spec.ports.length === 1;
+  expect([...state.peers.keys()].filter(isOpen)).toEqual(['a', 'b']);
 });
 
 it("an adopted stack's loopback port answers only where its programs are, unless its file asks for more", () => {

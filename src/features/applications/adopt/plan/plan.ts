@@ -8,6 +8,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { PORT_BINDINGS_VERSION } from '#model/task-network.ts';
 import type { ClusterView } from '#services/api/schemas.ts';
 import { loadProjectTools, type Prepared, type Project } from '#features/applications/compose/client.ts';
+import { withTiesTo } from './waiting.ts';
 import type { DeployRequest, DeployView } from '#features/applications/compose/schemas.ts';
 import { type AllowNeeds, allowNeeds } from '#features/applications/host-access/client.ts';
 import { localClosingRules } from '#features/network/sites/client.ts';
@@ -139,7 +140,6 @@ export async function planAdoption(
   const bindings = version >= PORT_BINDINGS_VERSION ? bindingsOf(containers, adoption?.choices) : [];
   const choices = {
     ...choicesOf(project, fates, volumes, machines[0].canReplicate),
-    deviceHost: peer.name,
     ...(bindings.length > 0 && { bindings }),
     ...(priority && { priority }),
     ...(backups.length > 0 && { backups }),
@@ -153,7 +153,7 @@ export async function planAdoption(
       { dryRun: flags.dryRun === true },
       (one) => joinDockerNetworks(one, peer.name, sharedNetworks),
       choices,
-    );
+    ).then((one) => withTiesTo(peer.name, one));
   const prepared = await translate();
   expectVariablesSet(prepared, containers);
   const chosen = kindLines(project).flatMap(({ source = '' }) => project.model.volumes?.[source]?.name ?? []);

@@ -1,7 +1,20 @@
 import { pinningPaths } from '#core/state/host-pins.ts';
 import { namedMachine } from '#model/host-paths.ts';
-import { isSocketBind } from '#model/task-socket-view.ts';
+import { keptTieOf, machineTieOf } from '#model/machine-ties.ts';
+import { isSocketBind, preferringView } from '#model/task-socket-view.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import type { Prepared } from '#features/applications/compose/client.ts';
+import { withMachines } from '#features/applications/compose/core.ts';
+
+/** The project with its tied services on `machine`. Later deployments leave them there. */
+export function withTiesTo(machine: string, prepared: Prepared): Prepared {
+  // Without a choice, a bind of the socket may yet get the view.
+  const tasks = withMachines(prepared.draft.tasks, (spec) =>
+    machineTieOf(preferringView(spec)) ? machine : undefined,
+  );
+  const request = { ...prepared.request, tasks: tasks.map(({ document }) => document) };
+  return { ...prepared, draft: { ...prepared.draft, tasks }, request };
+}
 
 /** The services that wait for their machine instead of failing over, each with the reason. */
 export function waitingServices(specs: readonly TaskSpec[]): { service: string; reason: string }[] {
@@ -14,7 +27,7 @@ export function waitingServices(specs: readonly TaskSpec[]): { service: string; 
       .join('; ') ||
     (namedMachine(spec) === undefined
       ? 'it has onNodeLoss: wait'
-      : `it runs only on ${namedMachine(spec)}${spec.onNodeLoss === 'wait' && (spec.privileged || spec.devices.length > 0) ? ', whose devices it may use' : ''}`);
+      : `it runs only on ${namedMachine(spec)}${keptTieOf(spec) ? `, because ${keptTieOf(spec)}` : ''}`);
   return specs.flatMap((spec) => {
     const { service, group } = spec;
     if (service === undefined) return [];

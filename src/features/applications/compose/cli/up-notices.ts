@@ -6,7 +6,6 @@ import { note } from '#terminal/output.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
-import { hasUnnamedDevices } from '../translate/devices.ts';
 import type { StackDraft } from '../translate/stack.ts';
 import { holdsDatabase } from '#features/data/live-folders/client.ts';
 
@@ -64,12 +63,6 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
     [
       attachedWith(({ lan }) => lan),
       "the LAN address moves with the service, has its machine's MAC address, and gets no broadcast or multicast, so DHCP and mDNS do not work; it is not on the container's interface, so listen on all addresses and accept clients of other subnets",
-    ],
-    [
-      servicesWhere((service) => hasUnnamedDevices(service, project.model['x-task-org'])),
-      project.choices?.deviceHost === undefined
-        ? 'may run on a machine without its devices; list them under devices, or set a placement constraint'
-        : `stays on ${project.choices.deviceHost}, whose devices it may use; to let it move, list them under devices, or set x-task-org.onNodeLoss: reschedule`,
     ],
   ];
   return notices.flatMap(([subjects, text]) =>

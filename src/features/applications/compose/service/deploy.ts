@@ -42,6 +42,7 @@ import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { joinProblem } from './joined-container.ts';
 import { describeRename } from './left-data.ts';
+import { planMachineTies } from './machine-ties.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
 import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
@@ -89,13 +90,14 @@ export async function deploy(
   expectAdoptionKept(peer.state(), name, request);
   const stale = revisionRefusal(peer.state(), name, request.revision);
   if (stale !== undefined) throw new TaskOrgError('refused', `stack ${name}: ${stale.reason}`);
-  const tasks = request.tasks.map((document) =>
+  const ties = await planMachineTies(api, name, request);
+  const tasks = ties.tasks.map((document) =>
     withJoinedDockerNetworks(peer.state(), withImportedImageVolumes(peer.state(), withoutOwnReplication(document))),
   );
   const resolved = await resolveSpecs(api, name, { ...request, tasks });
   // Release 0.2.0 ignored `expose`, and its peers cannot store it.
   const storable = clusterSupports(peer.state(), 9) ? resolved : resolved.map(({ expose: _, ...spec }) => spec);
-  const { shares, ...sharing } = await planShares(api, storable, request);
+  const { shares, ...sharing } = await planShares(api, storable, { ...request, tasks });
   const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, sharing.specs, request);
   const requested = keepDeployed(peer.state(), wanted, request.keep);
   for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
@@ -108,7 +110,7 @@ export async function deploy(
     api,
     volumes,
     { stack: name, specs: requested, remove: unwanted },
-    request.tasks,
+    ties.tasks,
   );
   const { specs = requested, holders } = regrouping ?? {};
   api.permit?.(specs, holders);
@@ -161,7 +163,7 @@ export async function deploy(
     warnings.push(...recoveryPointWarnings(peer.state(), [...specs, ...untouched]));
   }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
-  warnings.push(...outdated, ...deferred, ...sharing.warnings, ...hostPaths.warnings);
+  warnings.push(...ties.warnings, ...outdated, ...deferred, ...sharing.warnings, ...hostPaths.warnings);
   warnings.push(...(await api.views.creationWarnings(created)));
   const blocked = notAllowed ?? shared ?? twoWriters ?? hostPaths.blocked;
   const reported = withConsequences(peer.state(), plan.steps, keepStopped);

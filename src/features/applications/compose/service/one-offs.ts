@@ -20,6 +20,7 @@ import { stackTasks } from '../model.ts';
 import type { RunRequest, RunStatus, RunView } from '../run-schemas.ts';
 import { withServiceImage } from './service-images.ts';
 import { planRegrouping } from './regroup.ts';
+import { planMachineTies } from './machine-ties.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 import { endCauseOf } from '#model/released/causes.ts';
 import type { Bind } from '#model/task-container.ts';
@@ -52,7 +53,12 @@ export async function runOneOff(
   expectVersion(api, ONE_OFFS_SINCE, 'compose run', 'task-org cluster status lists their versions');
   if (peer.state().tasks.has(id) || peer.state().verdicts.has(id))
     return { hasImage: true, usesHolder: false, warnings: [], ...holdOf(api, id) };
-  const documents = { ...request, tasks: [request.task, ...(request.holder === undefined ? [] : [request.holder])] };
+  // A command with volumes runs where those are.
+  const tasks =
+    request.holder === undefined
+      ? (await planMachineTies(api, stack, { tasks: [request.task] })).tasks
+      : [request.task, request.holder];
+  const documents = { ...request, tasks };
   const [given, proposed] = await resolveSpecs(api, stack, documents);
   if (given?.service === undefined || given.stack !== stack || (proposed && proposed.stack !== stack))
     throw new TaskOrgError('invalid_input', `task: expected a service of stack ${stack}`);

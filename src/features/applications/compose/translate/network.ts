@@ -79,7 +79,7 @@ const linkAliases = ({ allServices }: Project, name: string): string[] =>
 function portsOf(project: Project, name: string, service: Service): unknown[] {
   const { diagnostics, model } = project;
   const asked = service['x-task-org']?.loopbackOnEveryMachine ?? model['x-task-org']?.loopbackOnEveryMachine;
-  // The programs on the machine of an adopted project keep their way to it when it moves.
+  // The programs on the machine of a project keep their way to it when it moves. The peer sees to that for one that is not adopted.
   const isAdopted = project.choices !== undefined;
   const everyMachine = asked ?? isAdopted;
   // The owner asks for a floating address so that the LAN reaches the ports.
@@ -93,7 +93,13 @@ function portsOf(project: Project, name: string, service: Service): unknown[] {
     const inherited = !written && defaults.length === 1;
     for (const address of written ? [written] : defaults.length > 0 ? defaults : [undefined]) {
       const { hostIp, family } = address === undefined ? {} : bindingAt(address);
-      const fields = { container, protocol, host, ...(inherited && { inherited }) };
+      const fields = {
+        container,
+        protocol,
+        host,
+        ...(inherited && { inherited }),
+        ...(asked === false && { everyMachine: false }),
+      };
       const key = JSON.stringify([container, protocol, host, hostIp]);
       if (hostIp === undefined) {
         if (host === 0) warn('without a published port, it gets a free one on the machine that runs the service');
@@ -104,7 +110,8 @@ function portsOf(project: Project, name: string, service: Service): unknown[] {
       } else if (everyMachine && canAnswerOnEveryMachine({ host, hostIp }))
         ports.set(key, { ...fields, hostIp, everyMachine, ...(asked && isAdopted && { explicit: true }) });
       else {
-        warn(`with the address ${hostIp}, it answers only on the machine that runs the service`);
+        if (asked === false || !canAnswerOnEveryMachine({ host, hostIp }))
+          warn(`with the address ${hostIp}, it answers only on the machine that runs the service`);
         ports.set(key, { ...fields, hostIp });
       }
     }

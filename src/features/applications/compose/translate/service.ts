@@ -1,7 +1,6 @@
 import { parseDurationMs } from '#model/human-units.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
-import { deviceHostOf } from './devices.ts';
 import { imageOf, taskNameOf } from './names.ts';
 import { networkFields } from './network.ts';
 
@@ -165,8 +164,6 @@ function placementFields(project: Project, service: Service): Fields {
       diagnostics.locate(placement, 'constraints'),
       'node.role is ignored: all machines have the same role',
     );
-  const deviceHost = deviceHostOf(project, service);
-  if (deviceHost !== undefined) constraints.push(`node.name==${deviceHost}`);
   const arch = service.platform?.replace(/^linux\/?/, '').split('/')[0];
   return {
     ...(mode === 'global' ? { mode } : { replicas: replicasOf(service) }),

@@ -15,7 +15,6 @@ import { decidingMember, replicationOf } from './replication.ts';
 import { type Fields, replicasOf, serviceFields } from './service.ts';
 import { checkSupport } from './support.ts';
 import { isSocketBind } from '#model/task-socket-view.ts';
-import { deviceHostOf } from './devices.ts';
 
 // From a loaded project to task documents. Pure.
 
@@ -106,7 +105,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
             pinningHostPaths({ binds }).length > 0 &&
             settingsOf(project, project.services.get(name) ?? {}, false).onNodeLoss !== 'reschedule')),
     );
-    const onNodeLoss = isTiedToMachine || members.some((one) => deviceHostOf(project, one)) ? 'wait' : given;
+    const onNodeLoss = isTiedToMachine ? 'wait' : given;
     const decider = decidingMember(project, members);
     const replication = decider && replicationOf(project, decider, true);
     return checked(project, decider ?? first, { onNodeLoss, priority, ...owner, replication, stack: project.name });
@@ -130,7 +129,6 @@ export function translateProject(project: Project, plan = planMounts(project, se
     if (!binds.some(isSocketBind)) settings.socketView = service['x-task-org']?.socketView;
     if (binds.some((bind) => bind.pinned && isSocketBind(bind))) settings.socketView = false;
     if (binds.some(({ pinned }) => pinned)) settings.onNodeLoss = 'wait';
-    if (deviceHostOf(project, service) !== undefined) settings.onNodeLoss = 'wait';
     if (fields.group !== undefined) delete settings.backup;
     if (fields.group !== undefined) settings.replication &&= 'none';
     if (service.deploy?.mode === 'global') {

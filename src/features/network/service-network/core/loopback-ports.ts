@@ -5,7 +5,7 @@ import { networkMode } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { originKey, origins } from './sites.ts';
 
-// `adopt` keeps a loopback port open for the programs of the project's machine, wherever the service runs. Under Docker, the users of
+// A service's loopback port stays open for the programs of the project's machine, wherever the service runs. Under Docker, the users of
 // other machines did not reach it.
 
 /** Whether `node` is the stack's first machine, or runs the task or a container that shared that machine's network. */
@@ -24,7 +24,9 @@ function hasClientsOf(state: ClusterState, node: NodeId, own: TaskSpec): boolean
 
 /** The spec without the loopback ports that `node` does not open. */
 export function withLoopbackPortsOn(state: ClusterState, node: NodeId, spec: TaskSpec): TaskSpec {
-  const ports = spec.ports.filter(({ everyMachine, explicit }) => !everyMachine || explicit);
-  const isLimited = ports.length < spec.ports.length && adoptions.get(state, spec.stack ?? '')?.choices !== undefined;
-  return isLimited && !hasClientsOf(state, node, spec) ? { ...spec, ports } : spec;
+  const isAdopted = adoptions.get(state, spec.stack ?? '')?.choices !== undefined;
+  const ports = spec.ports.filter(
+    ({ everyMachine, explicit, limited }) => !everyMachine || explicit || !(limited || isAdopted),
+  );
+  return ports.length < spec.ports.length && !hasClientsOf(state, node, spec) ? { ...spec, ports } : spec;
 }

@@ -8,6 +8,7 @@ import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import { isIngress, networkMode } from '#model/task-network.ts';
 import { SITES_VERSION } from '#model/task-sites.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { TimeZoneFiles } from '#model/time-zone.ts';
 import { configOf } from './records.ts';
 
 // The machines at which a task answers outside clients. ../../sites/ writes these records, and its README explains them.
@@ -33,6 +34,8 @@ const MachineSite = Closed({
   links: Type.Array(Closed({ ...LinkReport.properties, id: Whole() }), { maxItems: SITE_LIMITS.links }),
   /** Absent: no rule keeps a client out. */
   firewall: Type.Optional(Firewall),
+  /** The containers of what was deployed there get these on any machine. */
+  timeZone: Type.Optional(TimeZoneFiles),
 });
 export type MachineSite = Static<typeof MachineSite>;
 

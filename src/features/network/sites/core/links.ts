@@ -5,6 +5,7 @@ import type { Change, ClusterState } from '#core/state/types.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { SITES_VERSION } from '#model/task-sites.ts';
+import { TimeZoneFiles } from '#model/time-zone.ts';
 import {
   Firewall,
   LinkReport,
@@ -22,6 +23,7 @@ type Link = MachineSite['links'][number];
 export const Report = Closed({
   links: Type.Array(LinkReport, { minItems: 1, maxItems: SITE_LIMITS.links }),
   firewall: Type.Optional(Firewall),
+  timeZone: Type.Optional(TimeZoneFiles),
 });
 
 const sharesSubnet = (a: Pick<LinkReport, 'subnets'>, b: Pick<LinkReport, 'subnets'>): boolean =>
@@ -80,7 +82,7 @@ export const reportSite = defineCommand({
   since: SITES_VERSION,
   schema: Report,
   affectsPlacement: true,
-  apply: (change, { links: reported, firewall }) => {
+  apply: (change, { links: reported, firewall, timeZone }) => {
     const { state, by, index } = change;
     if (!state.peers.has(by)) return refused('stale', 'the machine is not a member');
     const links = reported.map((link, i): Link => {
@@ -88,7 +90,7 @@ export const reportSite = defineCommand({
       const router = link.router ?? before?.router;
       return { ...link, ...(router !== undefined && { router }), id: before?.id ?? index * SITE_LIMITS.links + i };
     });
-    machineSites.put(change, by, { links, ...(firewall && { firewall }) });
+    machineSites.put(change, by, { links, ...(firewall && { firewall }), ...(timeZone && { timeZone }) });
     for (const [i, link] of links.entries()) {
       const ids = [machineSites.get(state, by)?.links[i]?.id ?? link.id, ...knownIds(state, by, link)];
       replaceIds(change, ids, Math.min(...ids));

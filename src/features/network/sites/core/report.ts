@@ -3,6 +3,7 @@ import { sameValue } from '#core/state/stable.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { isLoopback } from '#model/endpoint.ts';
 import type { NodeId } from '#model/ids.ts';
+import type { TimeZoneFiles } from '#model/time-zone.ts';
 import { type Firewall, type LinkReport, machineSites, SITE_LIMITS } from '#features/network/service-network/core.ts';
 import { isInSubnet } from './addresses.ts';
 import { linkLike, type Report } from './links.ts';
@@ -16,6 +17,7 @@ export interface Observation {
   readonly self: NodeId;
   readonly links: readonly OwnLink[];
   readonly firewall: Firewall | undefined;
+  readonly timeZone?: TimeZoneFiles | undefined;
   /** The ends of direct connections on which a member has proven its identity. A probe has no `localHost`. */
   readonly contacts: readonly { readonly node: NodeId; readonly remoteHost: string; readonly localHost?: string }[];
 }
@@ -45,7 +47,7 @@ function neighboursOn(seen: Observation, link: OwnLink): NodeId[] {
 
 /** Undefined if it would tell nothing new. A connection that ends is no news: a machine that is down is still at its site. */
 export function dueReport(seen: Observation): Static<typeof Report> | undefined {
-  const { state, self, firewall } = seen;
+  const { state, self, firewall, timeZone } = seen;
   const links = seen.links.map((link) => ({ ...link, neighbours: neighboursOn(seen, link) }));
   const before = machineSites.get(state, self);
   const isRecorded = (link: LinkReport, i: number): boolean => {
@@ -59,6 +61,9 @@ export function dueReport(seen: Observation): Static<typeof Report> | undefined 
     );
   };
   const isSame =
-    before?.links.length === links.length && links.every(isRecorded) && sameValue(before.firewall, firewall);
-  return isSame ? undefined : { links, ...(firewall && { firewall }) };
+    before?.links.length === links.length &&
+    links.every(isRecorded) &&
+    sameValue(before.firewall, firewall) &&
+    sameValue(before.timeZone, timeZone);
+  return isSame ? undefined : { links, ...(firewall && { firewall }), ...(timeZone && { timeZone }) };
 }

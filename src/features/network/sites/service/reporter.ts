@@ -1,3 +1,4 @@
+import { readTimeZone } from '#adapters/host/time-zone.ts';
 import { probePeer } from '#adapters/libp2p/probe.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { coalesce } from '#driver/coalesce.ts';
@@ -23,7 +24,7 @@ const PROBES = { atOnce: 4, addresses: 4, maxPauseMs: 300_000 } as const;
 
 type Contacts = Observation['contacts'];
 
-/** Keeps this machine's record in step with its LANs and its firewall. */
+/** Keeps this machine's record in step with its LANs, its firewall and its time zone. */
 export class SiteReporter {
   readonly #ctx: FeatureContext;
   /** The members that were dialled on a link, and what they listed then. */
@@ -71,13 +72,13 @@ export class SiteReporter {
     const state = driver.peer.state();
     if (this.#timer === undefined || !clusterSupports(state, SITES_VERSION) || !state.peers.has(self)) return;
     if (machineSites.all(state).size === 0 && settings.listen.every((one) => isLoopback(hostOf(one) ?? ''))) return;
-    const [links, firewall] = await Promise.all([readOwnLinks(), this.#firewall()]);
+    const [links, firewall, timeZone] = await Promise.all([readOwnLinks(), this.#firewall(), readTimeZone()]);
     const connections = transport.connected().flatMap((node) => {
       const path = transport.pathOf(node);
       return path?.kind === 'direct' ? { node, remoteHost: path.remoteHost, localHost: path.localHost } : [];
     });
     const contacts = [...connections, ...(await this.#probe(links, connections))];
-    const report = dueReport({ state: driver.peer.state(), self, links, firewall, contacts });
+    const report = dueReport({ state: driver.peer.state(), self, links, firewall, timeZone, contacts });
     if (report === undefined || this.#timer === undefined) return;
     await driver.propose(reportSite.create({ by: self, at: clock.wall() }, report));
   }
