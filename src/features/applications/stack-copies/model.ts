@@ -13,6 +13,8 @@ export const COPY_LIMITS = {
   parts: 128,
   ports: 32,
   lifetimeMs: 7 * 86_400_000,
+  /** A host path or a share of up to this size is copied. */
+  hostPathBytes: 2 ** 30,
   /** Results of checks that are kept for each stack. */
   results: 5,
   /** Characters of a failed copy's output that are kept. */

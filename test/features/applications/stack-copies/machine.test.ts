@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import { readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { once } from 'node:events';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
@@ -10,6 +11,8 @@ import { resolveSubPath } from '#adapters/data-dir/sub-path.ts';
 import { readMounts } from '#adapters/host/mounts.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { enforceAllowList } from '#features/applications/host-access/enforce.ts';
+import { HostPaths } from '#features/applications/stack-copies/machine/host-paths.ts';
+import { unmountBelow } from '#features/applications/stack-copies/mount/overlay.ts';
 import { createCopyDataService } from '#features/applications/stack-copies/machine/service.ts';
 import { type StackCopy, stackCopies } from '#features/applications/stack-copies/model.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -331,5 +334,36 @@ describe("the host paths of a stack's copy", { timeout: 60_000 }, () => {
     records.clear();
     await untilRemoved();
     expect([describeTree(host), mounts()]).toEqual([before, []]);
+  });
+
+  it('keep the files that they had at its start, whatever the real stack does', async () => {
+    const { machines, define, start } = await setUp({});
+    const host = writeFiles(join(machines.dir, 'host'), { edited: 'old', removed: 'old' });
+    const view = await viewOf(await start(define('app', { binds: [bind(host, '/data')] }, ['/data'])), '/data');
+    expect(fs.existsSync(join(view, 'added'))).toBe(false);
+    writeFiles(host, { edited: 'new', added: 'new' });
+    await rm(join(host, 'removed'));
+    const contents = (await readdir(view)).map((name) => `${name} ${fs.readFileSync(join(view, name))}`);
+    expect(contents).toEqual(['edited old', 'removed old']);
+  });
+
+  it.skipIf(lacks('root'))('get an overlay if they cannot be copied, and an error if that fails too', async () => {
+    const dir = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'views-')));
+    onTestFinished(async () => {
+      await unmountBelow(dir);
+      await rm(dir, { recursive: true });
+    });
+    const host = writeFiles(join(dir, 'host'), { film: 'real' });
+    async function privateView(source: string): Promise<string> {
+      const ctx = { signal: never, whyNoRoom: async () => 'no room' };
+      const spec = { ...specOf(1), binds: [bind(source, '/media')] };
+      const paths = new HostPaths(fs.mkdtempSync(join(dir, 'copy-')), SILENT_LOG, ctx);
+      return await viewOf(await paths.isolate({ spec } as DesiredReplica, [source]), '/media');
+    }
+    const view = await privateView(host);
+    fs.appendFileSync(join(view, 'film'), ' and private');
+    expect([view, host].map((one) => fs.readFileSync(join(one, 'film'), 'utf8'))).toEqual(['real and private', 'real']);
+    // The kernel stacks at most two overlays. It refuses a third as it does FAT.
+    await expect(privateView(view).then(privateView)).rejects.toThrow(/cannot be copied \(no room\), and cannot mount/);
   });
 });

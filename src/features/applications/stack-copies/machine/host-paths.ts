@@ -1,22 +1,25 @@
 import { hash } from 'node:crypto';
 import { mkdir } from 'node:fs/promises';
-import { dirname, join, relative } from 'node:path';
+import { basename, join, relative } from 'node:path';
 import { readMounts } from '#adapters/host/mounts.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { isTimeZoneBind, isWithin } from '#model/host-access.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { Log } from '#ports/log.ts';
 import { examine } from '#features/applications/host-access/service.ts';
-import { mountOverlay } from '../mount/snapshot-mount.ts';
 import { layerIn } from './layout.ts';
+import { makePrivateView, type ViewContext } from './private-view.ts';
 
-// Gives a copy private views of its binds and shares. A socket, FIFO or device that is seen through an overlay leads nowhere.
+// Gives a copy private views of its binds and shares. A socket, FIFO or device in such a view leads nowhere.
 //
 // The container gets each view as a sub-path of a volume, and not as a bind. One service could replace another's source with a
 // symbolic link to the host's files, and the mounts of sub-paths are safe from that.
 
 type Examined = Awaited<ReturnType<typeof examine>>;
 type Request = { readonly source: string; readonly readOnly: boolean; readonly isShare: boolean };
+
+/** These hold no sockets, devices or symbolic links, so a read-only bind of them reaches nothing else. */
+const PLAIN_FILE_SYSTEMS = ['vfat', 'msdos', 'exfat'];
 
 interface View {
   readonly dir: string;
@@ -26,10 +29,12 @@ interface View {
 export class HostPaths {
   readonly #dir: string;
   readonly #log: Log;
-  /** By the host's directory: its view, and whether that shows the host's files. */
-  readonly #layers = new Map<string, Promise<{ readonly dir: string; readonly isMounted: boolean }>>();
+  readonly #ctx: ViewContext;
+  /** By the host's path: the directory of its view. */
+  readonly #layers = new Map<string, Promise<string>>();
 
-  constructor(dir: string, log: Log) {
+  constructor(dir: string, log: Log, ctx: ViewContext) {
+    this.#ctx = ctx;
     this.#dir = dir;
     this.#log = log;
   }
@@ -58,45 +63,49 @@ export class HostPaths {
     return { ...replica, sharedVolumes, spec: { ...spec, binds, volumes } };
   }
 
-  /** Undefined for a regular file that stays a read-only bind. */
+  /** Undefined for a path that stays a read-only bind. */
   async #viewOf({ source, readOnly, isShare }: Request, others: readonly Examined[]): Promise<View | undefined> {
     const found = await examine(source);
     if (found.kind === 'failed' || found.kind === 'special') {
       this.#log.warn({ source }, 'a copy gets an empty directory in place of a path that is no file or directory');
-      return { dir: (await this.#layer(source, false)).dir, subPath: '' };
+      return { dir: await this.#layer(source, 'nothing'), subPath: '' };
     }
     const isFile = found.file?.isFile === true;
-    // An overlay does not show the mounts below its directory, so a path shares a layer only within its own mount.
+    // A view does not show the mounts below its directory, so a path shares a layer only within its own mount.
     const point = found.mount?.point ?? '/';
     const [outermost] = [...others, found]
       .flatMap((one) => (one.kind === 'failed' || one.kind === 'special' || one.file?.isFile ? [] : one))
       .filter(({ path }) => isWithin(source, path) && isWithin(path, point))
       .sort((a, b) => a.path.length - b.path.length);
     if (isFile && (source === point || (readOnly && outermost === undefined))) return undefined;
-    const top = isShare ? point : (outermost?.path ?? dirname(source));
     const hidden = readMounts().flatMap((mount) =>
       mount.point !== source && isWithin(mount.point, source) ? mount.point : [],
     );
     if (hidden.length > 0) this.#log.warn({ source, hidden }, 'a copy does not see the mounts below a host path');
     if (found.kind === 'missing') this.#log.warn({ source }, 'a copy gets an empty directory for a missing host path');
-    const { dir, isMounted } = await this.#layer(top, outermost?.kind !== 'missing');
-    return isFile && !isMounted ? undefined : { dir, subPath: relative(top, source) };
+    const top = isShare ? point : outermost?.path;
+    try {
+      if (top === undefined) return { dir: await this.#layer(source, 'file'), subPath: basename(source) };
+      const dir = await this.#layer(top, outermost?.kind === 'missing' ? 'nothing' : 'directory');
+      return { dir, subPath: relative(top, source) };
+    } catch (error) {
+      const { type = '' } = readMounts().findLast((mount) => mount.point === point) ?? {};
+      if (readOnly && PLAIN_FILE_SYSTEMS.includes(type)) return undefined;
+      throw error;
+    }
   }
 
-  #layer(lower: string, exists: boolean) {
-    const make = async () => {
-      const layer = layerIn(this.#dir, hash('sha256', lower).slice(0, 16));
+  #layer(path: string, content: 'directory' | 'file' | 'nothing'): Promise<string> {
+    const make = async (): Promise<string> => {
+      const layer = layerIn(this.#dir, hash('sha256', path).slice(0, 16));
       const dir = join(layer, 'view');
       await mkdir(dir, { recursive: true });
-      const onError = (error: unknown): boolean => {
-        this.#log.warn({ source: lower, error: String(error) }, 'a copy gets no private view of a host path');
-        return false;
-      };
-      return { dir, isMounted: exists && (await mountOverlay(lower, layer, dir).then(() => true, onError)) };
+      if (content !== 'nothing') await makePrivateView({ path, isFile: content === 'file' }, layer, dir, this.#ctx);
+      return dir;
     };
-    const layer = this.#layers.get(lower) ?? make();
-    this.#layers.set(lower, layer);
-    layer.catch(() => this.#layers.delete(lower));
+    const layer = this.#layers.get(path) ?? make();
+    this.#layers.set(path, layer);
+    layer.catch(() => this.#layers.delete(path));
     return layer;
   }
 }

@@ -39,7 +39,11 @@ export class RunningCopy {
     this.#copy = copy;
     this.#dir = copyDirectory(ctx.dataDir, copy.name);
     this.#onBroken = onBroken;
-    this.#hostPaths = new HostPaths(this.#dir, ctx.log);
+    const { signal } = this.#closing;
+    this.#hostPaths = new HostPaths(this.#dir, ctx.log, {
+      signal,
+      whyNoRoom: (fileBytes) => shortageOf(ctx, { fileBytes, chunkBytes: 0 }, signal),
+    });
   }
 
   /** Returns the replica with its data in place and its host paths private. */

@@ -2,7 +2,10 @@ import { dataLocation } from '#core/state/data-location.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { isTimeZoneBind } from '#model/host-access.ts';
+import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
+import { shortList } from '#model/short-list.ts';
 import { MAX_NOTE_LENGTH, MAX_NOTES } from '#model/task-copy.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -111,6 +114,19 @@ async function planData(
       `a copy has at most ${COPY_LIMITS.snapshots} data sets and ${COPY_LIMITS.parts} volumes`,
     );
   return { snapshots: all.map(({ snapshot }) => snapshot), parts, missing, notes };
+}
+
+/** Only the copy's machine can measure them. */
+function describeHostFiles({ specs }: Isolated): string[] {
+  const paths = specs.flatMap(({ binds = [], shares = [] }) => [
+    ...binds.filter((bind) => !isTimeZoneBind(bind)).map(({ source }) => source),
+    ...shares.map(({ target }) => target),
+  ]);
+  if (paths.length === 0) return [];
+  const limit = formatBytes(COPY_LIMITS.hostPathBytes);
+  return [
+    `it gets the present files of ${shortList([...new Set(paths)], 2)}; a folder of over ${limit}, or without room for a copy, is read in place, where files that change meanwhile may be outdated or unreadable`,
+  ];
 }
 
 function describeDifferences(
@@ -224,7 +240,14 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
     expiresAt: wall + lifetimeMs,
     absent: [...state.peers.keys()].filter((id) => condition(id).kind !== 'ok'),
     term: api.driver.peer.consensus().term,
-    notes: [note ?? [], chosen.notes, definition.notes, describeDifferences(api, specs, isolated, views), notes]
+    notes: [
+      note ?? [],
+      chosen.notes,
+      definition.notes,
+      describeDifferences(api, specs, isolated, views),
+      describeHostFiles(isolated),
+      notes,
+    ]
       .flat()
       .slice(0, MAX_NOTES)
       .map((note) => note.slice(0, MAX_NOTE_LENGTH).toWellFormed()),
