@@ -389,3 +389,18 @@ export const SpacePlan = Type.Array(
   { description: 'the disk space that large data will need on each machine' },
 );
 export type SpacePlan = Static<typeof SpacePlan>;
+
+/** Of a task: what stays behind with its machine, or makes it wait for that. */
+export const MACHINE_LOSS_FIELDS = {
+  unprotected: Type.Optional(Type.Array(Type.String(), { description: 'paths of volumes that are not backed up' })),
+  notReplicated: Type.Optional(
+    Type.Enum(['not-yet', 'machine', 'settings'], {
+      description:
+        'it would wait for its machine, because its volumes are not converted yet, or that machine or its settings rule replication out',
+    }),
+  ),
+  hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on its machine, and in no backup' })),
+  isTiedToMachine: Type.Optional(
+    Type.Boolean({ description: "it uses its machine's devices, Docker or address, and waits for it" }),
+  ),
+};

@@ -3,7 +3,14 @@ import type { EndCause, MoveCause, ReplicaCause } from '#model/cause.ts';
 import { LastOutput } from '#model/last-output.ts';
 import { OffsiteCopyView } from '#model/offsite-views.ts';
 import { OUTAGE_PHASES } from '#model/outage.ts';
-import { Nullable, OnlyCopiesView, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
+import {
+  MACHINE_LOSS_FIELDS,
+  Nullable,
+  OnlyCopiesView,
+  ReplicationView,
+  RestoreReportView,
+  TaskDataView,
+} from './schemas-data.ts';
 import { PROBLEM_FIELDS } from './schemas-problems.ts';
 import { CopyOfField } from '#model/copy-views.ts';
 
@@ -187,17 +194,7 @@ export const TaskView = Type.Object({
       description: "adopted from the image's VOLUME paths",
     }),
   ),
-  unprotected: Type.Optional(Type.Array(Type.String(), { description: 'paths of volumes that are not backed up' })),
-  notReplicated: Type.Optional(
-    Type.Enum(['not-yet', 'machine', 'settings'], {
-      description:
-        'it would wait for its machine, because its volumes are not converted yet, or that machine or its settings rule replication out',
-    }),
-  ),
-  hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on its machine, and in no backup' })),
-  isTiedToMachine: Type.Optional(
-    Type.Boolean({ description: "it uses its machine's devices, Docker or address, and waits for it" }),
-  ),
+  ...MACHINE_LOSS_FIELDS,
   noDataYet: Type.Optional(Type.Boolean({ description: 'it has never run, so its volumes hold nothing' })),
   ...SHARE_FIELDS,
   offsite: Type.Optional(OffsiteCopyView),
