@@ -8,13 +8,18 @@ import type { TaskSpec } from './task-spec.ts';
 /** Every machine has these directories, whatever is plugged into it. */
 const ALL_DEVICES = /^\/dev(\/bus(\/usb)?)?\/?$/;
 const NO_HARDWARE = /^\/dev\/(net|fuse|shm|log|u?random|null)(\/|$)/;
+/** Such a name means the same disk on every machine, unlike /dev/sdb1. */
+const UNIQUE_DISK = /^\/dev\/disk\/by-(uuid|partuuid|id)\//;
 /** The address is that of Docker's default bridge, which files written before `host-gateway` use. */
 const TO_HOST = /^([^:]+):(host-gateway|172\.17\.0\.1)$/;
 
-function hasUnnamedDevices({ privileged, devices, binds = [] }: TaskSpec): boolean {
+function hasUnnamedDevices({ privileged, deviceCgroupRules, devices, binds = [] }: TaskSpec): boolean {
   const sources = [...devices.map((device) => device.replace(/:.*/, '')), ...binds.map(({ source }) => source)];
   const paths = sources.filter((source) => /^\/dev(\/|$)/.test(source) && !NO_HARDWARE.test(source));
-  return (privileged === true || paths.length > 0) && paths.every((path) => ALL_DEVICES.test(path));
+  return (
+    (privileged === true || deviceCgroupRules !== undefined || paths.length > 0) &&
+    paths.every((path) => ALL_DEVICES.test(path))
+  );
 }
 
 /** Why it would do something else on another machine, as a clause. Undefined if it would not. */
@@ -22,6 +27,8 @@ export function machineTieOf(spec: TaskSpec): string | undefined {
   if (bindsSocket(spec)) return "it controls that machine's Docker";
   const [hostName] = (spec.extraHosts ?? []).flatMap((entry) => TO_HOST.exec(entry)?.[1] ?? []);
   if (hostName !== undefined) return `${hostName} leads to that machine`;
+  const disk = spec.binds?.find(({ filesystem, source }) => filesystem !== undefined && !UNIQUE_DISK.test(source));
+  if (disk !== undefined) return `it mounts that machine's ${disk.source}`;
   return hasUnnamedDevices(spec) ? "it may use that machine's devices" : undefined;
 }
 

@@ -72,6 +72,13 @@ const TmpfsVolume = Closed({
 });
 export type TmpfsVolume = Static<typeof TmpfsVolume>;
 
+/** The engine's option for each value of a bind's `recursive`. */
+export const RECURSION_OPTIONS = {
+  disabled: 'NonRecursive',
+  writable: 'ReadOnlyNonRecursive',
+  readonly: 'ReadOnlyForceRecursive',
+} as const;
+
 const Bind = Closed({
   source: AbsolutePath('File or directory of the machine.'),
   target: AbsolutePath('Where the container sees it.'),

@@ -10,6 +10,13 @@ const MIN_QUOTA_US = 1000;
 
 const Whole = (minimum: number, maximum: number, description: string) =>
   Type.Optional(Type.Integer({ minimum, maximum, description }));
+const Size = Type.Unsafe<string | number>({
+  type: ['integer', 'string'],
+  pattern: SIZE_PATTERN,
+  unit: 'bytes',
+  minimum: 0,
+  maximum: MAX,
+} as TSchema);
 const Disk = Type.String({ pattern: '^/dev/\\S+$', expected: 'the path of a disk', maxLength: 512 });
 const Weight = Type.Integer({ minimum: 10, maximum: 1000, description: 'Relative weight, 10 to 1000.' });
 const Rates = (description: string) =>
@@ -48,14 +55,10 @@ export const RESOURCE_SPEC_FIELDS = {
 export const RESOURCE_DOCUMENT_FIELDS = {
   ...RESOURCE_SPEC_FIELDS,
   memswapLimit: Type.Optional(
-    Type.Unsafe<string | number>({
-      type: ['integer', 'string'],
-      pattern: SIZE_PATTERN,
-      unit: 'bytes',
-      minimum: -1,
-      maximum: MAX,
+    Type.Union([Type.Literal(-1), Size], {
+      expected: 'a size such as 1g, or -1',
       description: 'Memory and swap together; -1: unlimited. By default memory, or twice that for a Compose service.',
-    } as TSchema),
+    }),
   ),
 };
 

@@ -64,6 +64,8 @@ export const MOUNT_OPTIONS = {
     Type.String({ pattern: SEED_PATTERN, description: 'Project files to deliver into it. Set by compose up.' }),
   ),
   importedFrom: Type.Optional(AbsolutePath('The host path that it replaces. Set by compose up --import-binds.')),
+  /** Since version 15. */
+  noCopy: Type.Optional(Type.Literal(true, { description: "true: do not fill it with the image's files." })),
 };
 
 export const MountPaths = Type.Array(CONTAINER_SPEC_FIELDS.binds.items.properties.target, {

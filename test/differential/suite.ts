@@ -50,7 +50,12 @@ export interface SuiteOptions {
 export function compareWithDocker({ prefix, subnet, machines, stories }: SuiteOptions): void {
   const [ours, reference] = [1, machines + 1];
   const lab = createHostLab({ hosts: reference, dir: join(tmpdir(), prefix), prefix, subnet, docker: true });
-  const fleet = fleetOnHosts(lab, () => ['--set', `allow=${ALLOWED}`, '--set', 'images.registry=fallback']);
+  const fleet = fleetOnHosts(lab, () => [
+    '--set',
+    `allow=${ALLOWED},unconfined,host-cgroup`,
+    '--set',
+    'images.registry=fallback',
+  ]);
 
   function write(host: number, path: string, text: string, mode = 0o644): void {
     const file = join(lab.paths(host).home, path);
@@ -74,7 +79,12 @@ export function compareWithDocker({ prefix, subnet, machines, stories }: SuiteOp
   async function play(host: number, story: Story, { script }: Behaviour) {
     const { stdout, stderr } = await lab.exec(host, ['bash', '-c', `PATH=$HOME/bin:$PATH${PRELUDE}${script}`], {
       cwd: join(lab.homeInside, story.name),
-      env: { ADDRESS: lab.address(host), DOCKER_BUILDKIT: '0', NO_COLOR: '1' },
+      env: {
+        ADDRESS: lab.address(host),
+        CONTAINER_CGROUP: lab.containerCgroup(host),
+        DOCKER_BUILDKIT: '0',
+        NO_COLOR: '1',
+      },
       input: '',
       timeoutMs: STEP_MS,
     });

@@ -22,14 +22,18 @@ export class ContainerCgroups {
     return this.#parents.has(asked);
   }
 
+  /** A container's group in one hierarchy, whether or not it exists yet. */
+  groupOf(containerId: string, asked = '', hierarchy = 'v2'): string {
+    const expected = this.#driver === 'systemd' ? slicePath(asked || 'system.slice') : join('/', asked || 'docker');
+    const leaf = this.#driver === 'systemd' ? `docker-${containerId}.scope` : containerId;
+    return join(this.#parents.get(asked)?.get(hierarchy) ?? expected, leaf);
+  }
+
   /** Directories of a container, whether or not they exist yet: v2 (also the one of a hybrid machine), freezer, pids. */
   target(containerId: string, asked = ''): KillTarget {
-    const parent = this.#driver === 'systemd' ? slicePath(asked || 'system.slice') : join('/', asked || 'docker');
-    const leaf = this.#driver === 'systemd' ? `docker-${containerId}.scope` : containerId;
     const paths: string[] = [];
     for (const mount of killMounts()) {
-      const group = join(this.#parents.get(asked)?.get(mount.key) ?? parent, leaf);
-      const dir = directoryOf(mount.mount, group);
+      const dir = directoryOf(mount.mount, this.groupOf(containerId, asked, mount.key));
       if (dir !== undefined) paths.push(dir);
     }
     return { type: 'cgroup', paths };

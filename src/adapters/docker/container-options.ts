@@ -1,4 +1,10 @@
-import { type Bind, capabilityName, type ContainerOptions, tmpfsPath } from '#model/task-container.ts';
+import {
+  type Bind,
+  capabilityName,
+  type ContainerOptions,
+  RECURSION_OPTIONS,
+  tmpfsPath,
+} from '#model/task-container.ts';
 import type { ContainerBody } from './image-health.ts';
 
 interface BaseHostConfig {
@@ -16,12 +22,6 @@ export const asText = (map: object = {}): Record<string, string> =>
   Object.fromEntries(Object.entries(map).map(([name, value]) => [name, String(value)]));
 const appended = <T>(base: readonly T[] | undefined, more: readonly T[] | undefined): T[] | undefined =>
   more && [...new Set([...(base ?? []), ...more])];
-
-const RECURSION_OPTIONS = {
-  disabled: 'NonRecursive',
-  writable: 'ReadOnlyNonRecursive',
-  readonly: 'ReadOnlyForceRecursive',
-} as const;
 
 function bindMount({ source, target, readOnly = false, propagation, recursive }: Bind): object {
   const BindOptions = defined({ Propagation: propagation, ...(recursive && { [RECURSION_OPTIONS[recursive]]: true }) });

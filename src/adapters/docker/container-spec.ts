@@ -181,12 +181,12 @@ function hostConfig(
     ...(owner.isolated ? { NetworkMode: owner.hasHostNetwork ? 'host' : 'none' } : networkHostConfig(replica)),
     PortBindings: Object.fromEntries(bindings),
     ...resourceHostConfig(spec, pins),
-    Mounts: [...declared, ...imageMounts.map((v) => ({ ...v, readOnly: false }))].map((v) => ({
+    Mounts: [...declared, ...imageMounts.map((v) => ({ ...v, readOnly: false, noCopy: undefined }))].map((v) => ({
       Type: 'volume',
       Source: v.source,
       Target: v.path,
       ReadOnly: v.readOnly,
-      VolumeOptions: { Labels: volumeLabels(owner), NoCopy: !fills },
+      VolumeOptions: { Labels: volumeLabels(owner), NoCopy: !fills || v.noCopy === true },
     })),
     LogConfig: { Type: 'json-file', Config: { 'max-size': LOG_MAX_SIZE, 'max-file': LOG_MAX_FILES } },
     ...deviceMappings(spec, replica.gpuIds),

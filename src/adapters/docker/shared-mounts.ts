@@ -36,7 +36,7 @@ export async function resolveMounts(
   const databases: DatabaseLink[] = [];
   const volumes: TaskSpec['volumes'] = [...replica.spec.volumes, ...adopted];
   const paths = volumes.map(({ path }) => path);
-  for (const { name, path, readOnly, subPath, seed } of volumes) {
+  for (const { name, path, readOnly, subPath, seed, noCopy } of volumes) {
     const inGroup = replica.sharedVolumes?.get(name) ?? imageMounts.find((mount) => mount.path === path)?.directory;
     const shared = inGroup ?? (await replicatedDirectory(replica, name));
     const at = Mounts.findIndex((mount) => mount.Target === path);
@@ -62,7 +62,7 @@ export async function resolveMounts(
       // A volume rather than a bind, so that the engine fills it from the image while it is empty.
       const DriverConfig = { Name: 'local', Options: { type: 'none', o: 'bind', device: shared } };
       const Source = volumeName(owner, replica, `-shared-${hash('sha256', shared).slice(0, 16)}`);
-      Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig } };
+      Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig, NoCopy: noCopy } };
     }
   }
   Mounts.push(...localVolumeMounts(owner, replica.spec));

@@ -53,6 +53,7 @@ export interface Mount {
   readonly target: string;
   readonly readOnly: boolean;
   readonly subPath?: string | undefined;
+  readonly noCopy?: boolean;
   /** The volume's name in Docker, if that is not `PROJECT_KEY`. */
   readonly dockerName?: string | undefined;
   readonly isExternal?: boolean;
@@ -187,6 +188,7 @@ export function planMounts(
         path: target,
         readOnly,
         ...(subPath && { subPath }),
+        ...(mount.noCopy && { noCopy: true as const }),
         ...(seed && { seed }),
         ...(importedFrom && { importedFrom }),
       });

@@ -56,9 +56,21 @@ describe('the Compose file of a container', () => {
     expect(parse(fileOf(one, one).text).services.web).toMatchObject({ scale: 2, ports: ['[::1]::80'] });
   });
 
+  it('keeps the limits of CPU, memory and devices', () => {
+    const limits = { CpuShares: 2, Memory: 2 ** 26, MemorySwap: -1, DeviceCgroupRules: ['c 1:11 w'], Runtime: 'runsc' };
+    expect(specOf(fileOf(containerWith({}, limits)).text)).toMatchObject({
+      cpuShares: 2,
+      memswapLimit: -1,
+      deviceCgroupRules: ['c 1:11 w'],
+      containerRuntime: 'runsc',
+    });
+  });
+
   it('asks for the GPUs', () => {
     const DeviceRequests = [{ Driver: '', Count: -1, DeviceIDs: null, Capabilities: [['gpu']], Options: {} }];
-    expect(specOf(fileOf(containerWith({}, { DeviceRequests })).text).allGpus).toBe(true);
+    expect(specOf(fileOf(containerWith({}, { DeviceRequests })).text).deviceRequests).toEqual([
+      { count: -1, capabilities: ['gpu'] },
+    ]);
   });
 
   it.each<[string, Docker.ContainerInspectInfo[]]>([

@@ -187,7 +187,7 @@ describe('a large group', () => {
 
 it.each([
   [{}, { gpus: 0, devices: ['gpu'] }],
-  [{ gpus: [{ count: 1 }] }, { gpus: 1, devices: [] }],
+  [{ gpus: [{ count: 1 }] }, { gpus: 0, deviceRequests: [{ count: 1 }], devices: [] }],
   [{ environment: { NVIDIA_VISIBLE_DEVICES: 'void' } }, { gpus: 0, devices: [] }],
 ])('runtime: nvidia with %j asks for %j', (keys, expected) => {
   expect(specsOf({ app: { runtime: 'nvidia', ...keys } })[0]).toMatchObject(expected);

@@ -57,9 +57,7 @@ it('puts loopback ports on every machine if the project or the service asks', ()
 });
 
 it.each([
-  'cpu_shares: 5',
   'ports: ["192.168.1.5:80:80"]',
-  'deploy: {update_config: {order: start-first}}',
   'networks: {default: {ipv6_address: "fd00::1"}}',
   'post_start: [{command: a}]',
   'stop_grace_period: 30m',

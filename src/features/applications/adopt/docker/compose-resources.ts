@@ -1,5 +1,6 @@
 import type Docker from 'dockerode';
 import { isUnset } from '#model/json.ts';
+import { RECURSION_OPTIONS } from '#model/task-container.ts';
 import { type Keys, namespaceOf, type Source } from './compose-options.ts';
 import { portBindings, isAnonymous } from './inspection.ts';
 
@@ -61,8 +62,10 @@ export function mountKeys(source: Source, { volumes }: Resources): Keys {
       report(`its ${type} mount at ${target} is left out`);
       return [];
     }
-    for (const [option, value] of Object.entries(BindOptions ?? {}))
-      if (value && !['Propagation', 'CreateMountpoint'].includes(option))
+    const given = Object.entries(BindOptions ?? {}).flatMap(([option, value]) => (value ? option : []));
+    const [recursive] = Object.entries(RECURSION_OPTIONS).find(([, option]) => given.includes(option)) ?? [];
+    for (const option of given)
+      if (!['Propagation', 'CreateMountpoint', ...Object.values(RECURSION_OPTIONS)].includes(option))
         report(`the option ${option} of its mount at ${target} is left out`);
     const from = type === 'bind' ? mount.Source : declare(mount);
     const modes = Mode.split(',');
@@ -72,10 +75,12 @@ export function mountKeys(source: Source, { volumes }: Resources): Keys {
     const nocopy = VolumeOptions?.NoCopy || modes.includes('nocopy') || undefined;
     const subpath = VolumeOptions?.Subpath || undefined;
     const flags = [readOnly && 'ro', selinux, propagation, nocopy && 'nocopy'].filter(Boolean).join();
-    const hasShortForm = subpath === undefined && !`${from}${target}`.includes(':') && (from !== undefined || !flags);
+    const hasShortForm =
+      (subpath ?? recursive) === undefined && !`${from}${target}`.includes(':') && (from !== undefined || !flags);
     if (hasShortForm) return [[from, target, flags].filter(Boolean).join(':')] as unknown[];
     // Docker Compose accepts a path with a colon only when `create_host_path` is false.
-    const options = type === 'bind' ? { selinux, propagation, create_host_path: false } : { nocopy, subpath };
+    const options =
+      type === 'bind' ? { selinux, propagation, recursive, create_host_path: false } : { nocopy, subpath };
     return [{ type, source: from, target, ...readOnly, [type]: options }];
   });
   const tmpfs = Object.entries(Tmpfs ?? {}).map(([path, options]) => (options ? `${path}:${options}` : path));

@@ -15,6 +15,7 @@ import {
   oneOf,
   oneOrList,
   path,
+  quantity,
   type Reader,
   size,
   struct,
@@ -60,7 +61,12 @@ const longMount = struct(
     target: (value, at) => posix.normalize(text(value, at)).replace(/(?<=.)\/$/, ''),
     read_only: flag,
     consistency: text,
-    bind: struct({ propagation: text, create_host_path: flag, recursive: text, selinux: oneOf('z', 'Z') }),
+    bind: struct({
+      propagation: text,
+      create_host_path: flag,
+      recursive: oneOf('enabled', 'disabled', 'writable', 'readonly'),
+      selinux: oneOf('z', 'Z'),
+    }),
     volume: struct({ labels, nocopy: flag, subpath: text }),
     tmpfs: struct({ size, mode: number }),
     image: anything,
@@ -82,7 +88,7 @@ const fileReferences = list(
   })),
 );
 const ulimits = mapOf((value, at) =>
-  isMap(value) ? struct({ soft: number, hard: number }, 'soft', 'hard')(value, at) : number(value, at),
+  isMap(value) ? struct({ soft: number, hard: number })(value, at) : number(value, at),
 );
 const buildContext: Reader<string> = (value, at) =>
   /^([\w-]+:\/\/|git@|github\.com\/|service:)/.test(text(value, at)) ? text(value, at) : path(value, at);
@@ -126,6 +132,16 @@ const deviceRequests = list((value, at) => {
   const request = longDeviceRequest(value, at);
   if (request.device_ids === undefined) request.count ??= -1;
   return request;
+});
+
+const rates = list(struct({ path: text, rate: quantity }, 'path', 'rate'));
+const blkioConfig = struct({
+  weight: number,
+  weight_device: list(struct({ path: text, weight: number }, 'path', 'weight')),
+  device_read_bps: rates,
+  device_write_bps: rates,
+  device_read_iops: rates,
+  device_write_iops: rates,
 });
 
 const updateConfig = struct({
@@ -187,6 +203,7 @@ const nestedSettings = struct({
   address: anything,
   backup: anything,
   domains: anything,
+  gpus: anything,
   group: anything,
   healthCheck: anything,
   loopbackOnEveryMachine: flag,
@@ -205,6 +222,7 @@ const settings: typeof nestedSettings = (value, at) =>
 const service = struct({
   'x-task-org': settings,
   annotations: labels,
+  blkio_config: blkioConfig,
   build: withShortForm(build, (context) => ({ context })),
   command,
   configs: fileReferences,
@@ -268,7 +286,7 @@ const service = struct({
   profiles: texts,
   security_opt: texts,
   volumes_from: texts,
-  dns: oneOrList(text),
+  dns: (value, at) => oneOrList(text)(value, at).filter(Boolean),
   dns_search: oneOrList(text),
   tmpfs: oneOrList(text),
 
@@ -285,6 +303,8 @@ const service = struct({
   cpu_percent: number,
   cpu_period: number,
   cpu_quota: number,
+  cpu_rt_period: number,
+  cpu_rt_runtime: number,
   cpu_shares: number,
   cpus: number,
   oom_score_adj: number,
@@ -292,13 +312,10 @@ const service = struct({
   scale: number,
   mem_limit: size,
   mem_reservation: size,
-  mem_swappiness: size,
+  mem_swappiness: quantity,
   memswap_limit: size,
   shm_size: size,
 
-  blkio_config: anything,
-  cpu_rt_period: anything,
-  cpu_rt_runtime: anything,
   credential_spec: anything,
   develop: anything,
   models: anything,
@@ -331,10 +348,12 @@ export const composeFile = struct({
   'x-task-org': settings,
   version: anything,
   name: text,
-  include: list(
-    withShortForm(
-      struct({ path: oneOrList(path), env_file: oneOrList(path), project_directory: path }, 'path'),
-      (file) => ({ path: file }),
+  include: nullable(
+    list(
+      withShortForm(
+        struct({ path: oneOrList(path), env_file: oneOrList(path), project_directory: path }, 'path'),
+        (file) => ({ path: file }),
+      ),
     ),
   ),
   services: mapOf(service),

@@ -17,6 +17,7 @@ import {
 } from './normalize.ts';
 import { ProjectReader, type ReadFile, type Source } from './read-files.ts';
 import { isMap } from './readers.ts';
+import { seccompFile } from './seccomp.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
 
 export interface LoadOptions {
@@ -102,6 +103,8 @@ export function loadProject(options: LoadOptions): Project {
   const services = selectServices(allServices, profiles, options.services ?? [], diagnostics);
   for (const [key, service] of services)
     resolveEnvFiles(service, reader, reader.includedVariables.get(key) ?? variables);
+  for (const { security_opt: options = [] } of services.values())
+    for (const path of options.flatMap((option) => seccompFile(option, directory) ?? [])) reader.keepFile(path);
   model.name = name;
   model.services = Object.fromEntries(services);
   delete model.version;

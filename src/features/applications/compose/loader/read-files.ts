@@ -65,6 +65,11 @@ export class ProjectReader {
     return parseEnvFile({ path, text: this.#text(path, 'env', requiredBy), raw }, outer, this.diagnostics);
   }
 
+  /** Adds a file to `sources`, if it exists, so that it is stored with the project. */
+  keepFile(path: string): void {
+    this.#text(path, 'compose', undefined);
+  }
+
   /** `outer` wins over `files`, which default to the directory's `.env`. */
   variables(outer: Variables, directory: string, files: readonly string[], where: Location): Map<string, string> {
     let all = new Map(outer);

@@ -62,11 +62,15 @@ export const flag: Reader<boolean> = (value) => {
   );
 };
 
+/** A number with an optional unit such as `k`, as decimal text. */
+export const quantity: Reader<string> = (value, at) =>
+  text(value, at) === '-1' ? '-1' : String(parseBytes(text(value, at)) ?? expected('a size such as 64m', value));
+
 /** Bytes, as decimal text. */
 export const size: Reader<string> = (value, at) => {
   const warning = sizeWarning(text(value, at));
   if (warning) at.diagnostics.warn(at.locate(at.path), warning);
-  return text(value, at) === '-1' ? '-1' : String(parseBytes(text(value, at)) ?? expected('a size such as 64m', value));
+  return quantity(value, at);
 };
 
 /** In Go's notation. */

@@ -6,6 +6,7 @@ import { bindVolume } from '#features/data/project-volumes/document.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
+import { isLocalVolume } from './local-volumes.ts';
 import { sortMounts } from './mounts.ts';
 import { asksForReplication } from './replication.ts';
 import { hasDriverOptions } from './shares.ts';
@@ -26,7 +27,7 @@ export function checkKindsFit(project: Project): void {
     const isInCluster =
       isBind && (choiceFor(project, source)?.as === 'replicated' || importedBinds.some((one) => isWithin(source, one)));
     const hasOptions = mount !== undefined && hasDriverOptions(project, mount);
-    if (hasOptions && kind !== 'shared')
+    if (hasOptions && (kind !== 'shared' || isLocalVolume(project, mount)))
       refuse(`a volume with driver_opts cannot be ${kind}; for a path of the machine, use a bind`);
     else if (kind === 'shared' && !isBind && !hasOptions)
       refuse('only a bind, or a volume with driver_opts, can be shared');

@@ -1,13 +1,14 @@
 import { isAbsolute, resolve } from 'node:path';
 import { isWithin } from '#model/host-access.ts';
 import { isDataPath, namedMachines, overlaps, pathUsers } from '#model/host-paths.ts';
-import type { Bind, Share } from '#model/task-container.ts';
+import type { Bind, Share, TmpfsVolume } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { Mount as ClusterMount, MountPlan } from '#features/data/project-volumes/document.ts';
 import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind, declaredKind } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
+import { localVolumeOf } from './local-volumes.ts';
 import { shareOf, withoutBindVolume } from './shares.ts';
 
 export interface SortedMounts {
@@ -18,6 +19,7 @@ export interface SortedMounts {
   /** Volumes on NFS and SMB servers. */
   readonly shares: Share[];
   readonly tmpfs: string[];
+  readonly tmpfsVolumes: TmpfsVolume[];
 }
 
 /** By service. */
@@ -51,19 +53,24 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
     mounts: [],
     binds: [],
     shares: [],
+    tmpfsVolumes: [],
     tmpfs: [...(project.services.get(service)?.tmpfs ?? [])],
   };
   for (const written of mounts) {
     const mount = withoutBindVolume(project, written);
     const { type, source = '', target, read_only: readOnly = false, ...options } = mount;
     const { share } = shareOf(project, mount) ?? {};
+    const local = localVolumeOf(project, mount);
     const choice = type === 'bind' ? choiceFor(project, resolve(source)) : undefined;
     const importedFrom = type === 'bind' ? importOf(project, service, resolve(source)) : undefined;
     if (share !== undefined) sorted.shares.push(share);
+    else if (local && 'disk' in local) sorted.binds.push(local.disk);
+    else if (local) sorted.tmpfsVolumes.push(local.tmpfs);
     else if (type === 'volume') {
       const { name: dockerName, external } = project.model.volumes?.[source] ?? {};
       const identity = { dockerName, ...(external && { isExternal: true }) };
-      sorted.mounts.push({ type, source, target, readOnly, subPath: options.volume?.subpath, ...identity });
+      const { subpath: subPath, nocopy } = options.volume ?? {};
+      sorted.mounts.push({ type, source, target, readOnly, subPath, ...(nocopy && { noCopy: true }), ...identity });
     } else if (type === 'tmpfs') {
       const { size, mode } = options.tmpfs ?? {};
       const flags = [readOnly && 'ro', size && `size=${size}`, mode && `mode=${mode.toString(8)}`].filter(Boolean);
@@ -84,7 +91,7 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
     } else if (importedFrom !== undefined) {
       sorted.mounts.push({ type: 'volume', source: resolve(source), target, readOnly, importedFrom });
     } else if (type === 'bind') {
-      const propagation = options.bind?.propagation;
+      const { propagation, selinux, recursive = 'enabled' } = options.bind ?? {};
       const create = options.bind?.create_host_path === false && { create: false as const };
       const kind = declaredKind(project, written) ?? choice?.as;
       sorted.binds.push({
@@ -92,6 +99,8 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
         target,
         readOnly,
         ...(propagation && { propagation }),
+        ...(selinux && { selinux }),
+        ...(recursive !== 'enabled' && { recursive }),
         ...create,
         ...(kind === 'pinned' && { pinned: true as const }),
         ...(kind === 'shared' && { shared: true }),

@@ -1,16 +1,26 @@
 import { parseDurationMs } from '#model/human-units.ts';
+import { parseJson } from '#model/json.ts';
+import { isRecord } from '#model/schema-check.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
+import { seccompFile } from '../loader/seccomp.ts';
 import { imageOf, taskNameOf } from './names.ts';
 import { networkFields } from './network.ts';
+import { resourceFields } from './resources.ts';
 
 /** Fields of a task document, not checked yet. Undefined ones are dropped later. */
 export type Fields = Record<string, unknown>;
 
 /** Keys whose task field has the same name in camelCase, and the same values. */
 export const SAME_MEANING = [
+  'annotations',
   'cap_add',
   'cap_drop',
+  'cgroup_parent',
+  'cpu_rt_period',
+  'cpu_rt_runtime',
+  'cpu_shares',
+  'device_cgroup_rules',
   'dns',
   'dns_opt',
   'dns_search',
@@ -20,12 +30,13 @@ export const SAME_MEANING = [
   'hostname',
   'init',
   'logging',
+  'oom_kill_disable',
   'privileged',
   'read_only',
-  'security_opt',
   'shm_size',
   'stdin_open',
   'stop_signal',
+  'storage_opt',
   'sysctls',
   'tty',
   'ulimits',
@@ -65,6 +76,9 @@ export function serviceFields(project: Project, name: string, service: Service):
   return {
     ...Object.fromEntries(SAME_MEANING.map((key) => [camelCase(key), service[key] || undefined])),
     ...Object.fromEntries(NAMESPACES.filter((key) => service[key] === 'host').map((key) => [camelCase(key), 'host'])),
+    ...(service.cgroup === 'private' && { cgroup: 'private' }),
+    ...(service.ipc === 'none' && { ipc: 'none' }),
+    securityOpt: securityOptionsOf(project, service),
     name: taskNameOf(project.name, name),
     stack: project.name,
     service: name,
@@ -88,7 +102,7 @@ export function serviceFields(project: Project, name: string, service: Service):
     secrets: fileReferences(project, service, 'secrets'),
     configs: fileReferences(project, service, 'configs'),
     ...placementFields(project, service),
-    ...resourceFields(project, service),
+    ...resourceFields(service),
     ...networkFields(project, name, service),
   };
 }
@@ -172,39 +186,15 @@ function placementFields(project: Project, service: Service): Fields {
   };
 }
 
-/** `runtime: nvidia` passes the cards without reserving them, so that services can share one, as under Docker. */
-function nvidiaDevices({ diagnostics }: Project, service: Service): string[] {
-  const visible = service.environment?.NVIDIA_VISIBLE_DEVICES ?? 'all';
-  if (service.runtime !== 'nvidia' || ['', 'void', 'none'].includes(visible)) return [];
-  if (visible !== 'all')
-    diagnostics.warn(
-      diagnostics.locate(service, 'runtime'),
-      'gives it all NVIDIA cards of its machine, whatever NVIDIA_VISIBLE_DEVICES names; for cards of its own, use gpus',
-    );
-  return ['gpu'];
-}
-
-function resourceFields(project: Project, service: Service): Fields {
-  const { diagnostics } = project;
-  const { limits, reservations } = service.deploy?.resources ?? {};
-  const cpus = limits?.cpus ?? service.cpus;
-  if (cpus && service.cpuset) diagnostics.warn(diagnostics.locate(service, 'cpuset'), 'replaces the cpus limit');
-  const gpus = [...(service.gpus ?? []), ...(reservations?.devices ?? [])].map(
-    ({ count, device_ids }) => count ?? device_ids?.length ?? 0,
-  );
-  const devices = [
-    ...(service.devices ?? []).map(
-      ({ source, target = source, permissions = 'rwm' }) => `${source}:${target}:${permissions}`,
-    ),
-    ...(gpus.length === 0 ? nvidiaDevices(project, service) : []),
-  ];
-  return {
-    ...(service.cpuset ? { cpuset: service.cpuset } : { cpus }),
-    memory: limits?.memory ?? service.mem_limit,
-    oomScoreAdj: service.oom_score_adj,
-    pidsLimit: limits?.pids ?? service.pids_limit,
-    reservations: { cpus: reservations?.cpus, memory: reservations?.memory ?? service.mem_reservation },
-    gpus: gpus.includes(-1) ? 'all' : gpus.reduce((sum, count) => sum + count, 0),
-    devices: devices.length > 0 ? devices : undefined,
-  };
+/** The engine takes a seccomp profile's content, not its path. */
+function securityOptionsOf({ diagnostics, directory, sources }: Project, service: Service): string[] | undefined {
+  return service.security_opt?.flatMap((option) => {
+    const path = seccompFile(option, directory);
+    if (path === undefined) return option;
+    const profile = parseJson(sources.get(path)?.text);
+    if (isRecord(profile)) return `seccomp=${JSON.stringify(profile)}`;
+    const where = diagnostics.locate(service, 'security_opt');
+    diagnostics.error(where, `the seccomp profile ${diagnostics.fileName(path)} is missing, or is not JSON`);
+    return [];
+  });
 }

@@ -7,6 +7,7 @@ import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';
 import { groupNameOf } from './groups.ts';
+import { localVolumeUsers } from './local-volumes.ts';
 import { checkKindsFit } from './mount-kinds.ts';
 import { sortMounts, withTiedReaders } from './mounts.ts';
 import { taskNameOf } from './names.ts';
@@ -32,7 +33,11 @@ const ORIGINS: Readonly<Record<string, readonly string[]>> = {
   args: ['command'],
   binds: ['volumes'],
   shares: ['volumes'],
+  tmpfsVolumes: ['volumes'],
   command: ['entrypoint'],
+  containerRuntime: ['runtime'],
+  cpuQuota: ['cpu_quota', 'cpus', 'deploy'],
+  deviceRequests: ['gpus', 'deploy'],
   env: ['environment'],
   healthCheck: ['healthcheck'],
   memory: ['mem_limit', 'deploy'],
@@ -53,6 +58,22 @@ function settingsOf({ model }: Project, service: Service, hasData: boolean): Fie
   const merged: Fields = { ...defaults, ...(hasData && { backup }), ...given(service['x-task-org']) };
   const { group: _group, loopbackOnEveryMachine: _loopback, mounts: _mounts, ...settings } = merged;
   return settings;
+}
+
+/** What keeps a service with others: its named group, shared namespaces, and volumes that exist on one machine. */
+function companionsOf(
+  project: Project,
+  name: string,
+  service: Service,
+): Pick<ServiceMounts, 'group' | 'runsWith' | 'isJoined'> {
+  const { runsWith, isJoined } = joinedServices(project, name, service);
+  const users = localVolumeUsers(project, service);
+  const ownGroup = users.length > 0 && replicasOf(service) > 1 ? name : undefined;
+  return {
+    group: groupNameOf(project, service) ?? ownGroup,
+    runsWith: [...runsWith, ...users.filter((user) => user !== name)],
+    isJoined,
+  };
 }
 
 /** The input of `planMounts`. Throws invalid_input for keys that cannot work here. */
@@ -79,8 +100,7 @@ export function serviceMounts(project: Project): ServiceMounts[] {
     global: service.deploy?.mode === 'global',
     mounts: sorted.get(name)?.mounts ?? [],
     backup: (settingsOf(project, service, true).backup ?? undefined) as ServiceMounts['backup'],
-    group: groupNameOf(project, service),
-    ...joinedServices(project, name, service),
+    ...companionsOf(project, name, service),
   }));
   diagnostics.throwErrors();
   return all;
@@ -112,13 +132,14 @@ export function translateProject(project: Project, plan = planMounts(project, se
   });
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
-    const { binds = [], shares = [], tmpfs = [] } = sorted.get(name) ?? {};
+    const { binds = [], shares = [], tmpfs = [], tmpfsVolumes = [] } = sorted.get(name) ?? {};
     const fields = {
       ...serviceFields(project, name, service),
       ...namespaceFields(project, name, service),
       binds,
       ...(shares.length > 0 && { shares }),
       tmpfs,
+      tmpfsVolumes,
       ...plan.fields.get(name),
     };
     const hasData =
@@ -149,7 +170,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
       else
         mounts.push({ service: name, target, survives, reason: isSocketBind({ source }) ? 'holds no data' : reason });
     }
-    for (const entry of tmpfs)
+    for (const entry of [...tmpfs, ...tmpfsVolumes.map(({ target }) => target)])
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
   }
   diagnostics.throwErrors();

@@ -13,6 +13,8 @@ type SupportIssue = { readonly level: 'warn' | 'error'; readonly message: string
 type Rule = true | ((value: unknown) => SupportIssue | undefined) | { readonly [key: string]: Rule };
 
 const works = (keys: string): Record<string, Rule> => Object.fromEntries(keys.split(/\s+/).map((key) => [key, true]));
+/** Keys that do nothing under Docker Compose on Linux either. */
+const noEffect = works;
 const unless =
   (level: SupportIssue['level']) =>
   (message: string, ...harmless: readonly unknown[]): Rule =>
@@ -27,41 +29,41 @@ const NAMESPACE = refuse(
   'private',
   'shareable',
 );
-const JOINABLE: Rule = (value) =>
+const JOINABLE = (value: unknown): SupportIssue | undefined =>
   /^(host|private|shareable|(service|container):.+)$/.test(String(value))
     ? undefined
     : { level: 'error', message: 'is not supported; use host, or service:NAME' };
 const PULL_POLICY: Rule = (value) =>
-  /^(always|never|missing|build|daily|weekly|every_(\d{1,9}[wdhms])+)$/.test(String(value))
+  /^(always|never|missing|refresh|build|daily|weekly|every_(\d{1,9}[wdhms])+)$/.test(String(value))
     ? undefined
-    : { level: 'warn', message: 'is ignored; expected always, never, missing, build, daily, weekly, or every_12h' };
-const GPU_REQUEST = {
-  ...works('capabilities count'),
-  driver: warn(IGNORED, 'nvidia'),
-  device_ids: warn('only their number is used: the machine chooses the GPUs'),
-};
+    : { level: 'error', message: 'expected always, never, missing, build, daily, weekly, or every_12h' };
+const LINUX_ISOLATION = refuse('exists only on Windows; remove it', 'default');
 
 const SERVICE: Rule = {
   ...works(SAME_MEANING.join(' ')),
   ...works(`attach command configs container_name cpus cpuset depends_on devices entrypoint environment expose healthcheck image
     label_file labels links mem_limit mem_reservation network_mode oom_score_adj pids_limit platform profiles restart
     scale secrets stop_grace_period tmpfs volumes_from working_dir`),
-  build:
-    works(`additional_contexts args cache_from cache_to context dockerfile dockerfile_inline extra_hosts labels network
-    no_cache pull secrets shm_size ssh tags target`),
+  ...works('blkio_config cpu_period cpu_quota gpus mem_swappiness memswap_limit runtime security_opt'),
+  ...noEffect('cpu_count cpu_percent credential_spec pull_refresh_after'),
+  isolation: LINUX_ISOLATION,
+  build: {
+    ...works(`additional_contexts args cache_from cache_to context dockerfile dockerfile_inline entitlements extra_hosts labels
+      network no_cache no_cache_filter platforms privileged provenance pull sbom secrets shm_size ssh tags target ulimits`),
+    isolation: LINUX_ISOLATION,
+  },
   deploy: {
     ...works('labels replicas'),
     mode: refuse('is not supported; use global or replicated-job', 'replicated', 'global', 'replicated-job'),
-    endpoint_mode: warn(IGNORED, 'vip'),
-    placement: works('constraints max_replicas_per_node'),
-    resources: { limits: true, reservations: { ...works('cpus memory'), devices: GPU_REQUEST } },
+    ...noEffect('endpoint_mode rollback_config'),
+    placement: { ...works('constraints max_replicas_per_node'), ...noEffect('preferences') },
+    resources: { limits: true, reservations: { ...works('cpus memory devices'), ...noEffect('generic_resources') } },
     update_config: {
       ...works('parallelism delay monitor failure_action'),
-      order: warn('is ignored: a replica stops before its successor starts', 'stop-first'),
+      ...noEffect('order max_failure_ratio'),
     },
     restart_policy: works('condition delay max_attempts'),
   },
-  gpus: GPU_REQUEST,
   networks: {
     '*': { aliases: true, ipv4_address: true, ipv6_address: warn('is ignored: containers have only IPv4 addresses') },
   },
@@ -70,25 +72,27 @@ const SERVICE: Rule = {
   volumes: {
     ...works('source target read_only consistency tmpfs'),
     type: refuse('is not supported; use volume, bind or tmpfs', 'volume', 'bind', 'tmpfs'),
-    bind: works('propagation create_host_path'),
-    volume: works('subpath'),
+    bind: works('propagation create_host_path recursive selinux'),
+    volume: works('subpath nocopy labels'),
+    image: true,
   },
   cgroup: NAMESPACE,
-  ipc: JOINABLE,
+  ipc: (value) => (value === 'none' ? undefined : JOINABLE(value)),
   pid: JOINABLE,
   userns_mode: NAMESPACE,
   uts: NAMESPACE,
-  runtime: refuse(
-    "is not supported: containers use the engine's default runtime; for GPUs, use gpus",
-    'runc',
-    'nvidia',
-  ),
   provider: refuse('is not supported: a service must be a container'),
   models: refuse('is not supported; run the model server as a service'),
   use_api_socket: refuse('is not supported; mount /var/run/docker.sock instead'),
 };
 
-const VALUE = works('name external file environment content');
+const NO_DRIVER = refuse('is not supported, as in Docker Compose; use file, environment or external');
+const VALUE = {
+  ...works('name external file environment content'),
+  ...noEffect('labels driver_opts'),
+  driver: NO_DRIVER,
+  template_driver: NO_DRIVER,
+};
 const NO_GATEWAY = 'is not supported; to close the network, remove it and use internal: true';
 const STORAGE =
   'is not supported: the cluster stores volumes itself; for a share, use driver_opts of the local driver, or mount it on the machines and bind its path';
@@ -103,8 +107,7 @@ const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
     },
   },
   volumes: {
-    name: true,
-    external: true,
+    ...works('name external labels'),
     driver: refuse(STORAGE, 'local'),
     driver_opts: true,
   },
