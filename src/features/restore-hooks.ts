@@ -14,6 +14,8 @@ export interface ExportedState {
   readonly tasks?: readonly TaskToRestore[];
   readonly images?: readonly { readonly name: string }[];
   readonly domain?: string;
+  /** Set if it was read from S3, SFTP or rclone, where only off-site runs write. */
+  readonly sourceUrl?: string;
   readonly replicatesByDefault?: boolean;
 }
 

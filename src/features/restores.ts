@@ -6,6 +6,8 @@ import { hostnameRestore } from './applications/container-tools/restore.ts';
 import { domainRestore } from './network/https-domains/restore.ts';
 import { siteRestore } from './network/sites/restore.ts';
 import { clusterSettingsRestore } from './data/export/restore.ts';
+import { offsiteRestore } from './data/offsite/restore.ts';
+import { alertsRestore } from './monitoring/alerts/restore.ts';
 import type { FeatureRestores } from './restore-hooks.ts';
 import { secretRestore } from './applications/secrets/restore.ts';
 import { strategyRestore } from './compute/strategies/restore.ts';
@@ -33,5 +35,7 @@ export const featureRestores: FeatureRestores = async (client, exported, only, s
     domains,
     settings,
     gitRestore(client, exported),
+    alertsRestore(client, exported),
+    offsiteRestore(client, exported),
   ];
 };

@@ -118,11 +118,13 @@ describe.skipIf(lacks('program:rclone', 'program:weed'))('cluster restore from S
 
   test('the rest follows, and the command says what waits, what is missing and how to go on', async () => {
     const objects = await bucket.list('', never);
-    const said = await ok(...restore());
+    const { code, stdout, stderr } = await cluster.cli(1, restore());
+    const said = stdout + stderr;
+    expect(code, said).toBe(1);
     expect(said).toContain('shop-db: restored before');
     expect(said).toContain('pinned does not run yet: node1: does not match node.name==node2');
     expect(said).toMatch(/incomplete in this snapshot: .*cache/);
-    expect(said).toMatch(/task-org offsite add NAME s3:\S+ --adopt/);
+    expect(said).toMatch(/task-org offsite add original s3:\S+ --adopt/);
     // A global task must not start before it has its data.
     await expect.poll(() => logged().slice(2), { timeout: WAIT_MS }).toEqual(['agent state']);
     expect(await cluster.task(1, 'agent')).toMatchObject({ mode: 'global' });

@@ -135,6 +135,8 @@ export interface ApplyHook {
   readonly operations?: { readonly kind: OperationKind; list(state: ClusterState): Operation[] };
   /** An update of the task's stack to an image with one of these fingerprints has failed. */
   hasFailed?(state: ClusterState, spec: TaskSpec, fingerprints: readonly string[]): boolean;
+  /** What an export holds of this feature's records that cannot be imported as they are. Its restore hook must own these keys. */
+  exportedRecords?(state: ClusterState): { readonly key: string; readonly value: unknown }[];
   /** The machine may run an earlier release than its facts say, now or soon. */
   holdsVersion?(state: ClusterState, node: NodeId): boolean;
 }

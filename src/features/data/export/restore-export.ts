@@ -64,7 +64,7 @@ export async function restoreExport(
   const features = [
     ...(await featureRestores(
       client,
-      source.manifest,
+      { ...source.manifest, ...(source.kind === 'url' && { sourceUrl: source.label }) },
       isFull ? undefined : chosen.tasks,
       stacksIn(chosen.records ?? []),
     )),

@@ -11,13 +11,19 @@ const MAX_EXPLAINED = 20;
 const MAX_MACHINES = 3;
 const STUCK = ['pending', 'backoff', 'failed'];
 
+export interface Wait {
+  readonly reason: string;
+  /** No machine takes the task, or it has failed. Otherwise it may only wait for another that is starting. */
+  readonly isBlocked: boolean;
+}
+
 /**
  * Says why restored tasks do not run, by name. New machines may lack the names, labels, host paths or subnets that a task
  * asks for. A task that is merely starting is left out.
  */
-export async function whyWaiting(client: ApiClient, names: readonly string[]): Promise<Map<string, string>> {
+export async function whyWaiting(client: ApiClient, names: readonly string[]): Promise<Map<string, Wait>> {
   const deadline = performance.now() + WATCH_MS;
-  const reasons = new Map<string, string>();
+  const reasons = new Map<string, Wait>();
   const open = new Set(names);
   while (open.size > 0) {
     const { items } = await client.get<{ items: TaskView[] }>('/v1/tasks');
@@ -32,9 +38,10 @@ export async function whyWaiting(client: ApiClient, names: readonly string[]): P
       const stuck = task.slots.find(({ state, error }) => STUCK.includes(state) && error !== '');
       const isUnplaced = task.slots.some(({ state }) => state === 'pending');
       const rejections = isUnplaced && reasons.size < MAX_EXPLAINED ? await rejectionsOf(client, task) : [];
-      if (rejections.length > 0) reasons.set(task.name, rejections.join('; '));
+      if (rejections.length > 0) reasons.set(task.name, { reason: rejections.join('; '), isBlocked: true });
       else if (!isLast && task.state !== 'failed') open.add(task.name);
-      else if (stuck !== undefined) reasons.set(task.name, stuck.error);
+      else if (stuck !== undefined)
+        reasons.set(task.name, { reason: stuck.error, isBlocked: stuck.state !== 'pending' });
     }
     if (open.size > 0) await delay(POLL_MS);
   }

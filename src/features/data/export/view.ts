@@ -159,7 +159,13 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
   const records = [...state.tables]
     .filter(([prefix]) => state.catalog.records.get(prefix)?.exported)
     .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })))
-    .filter((record) => !isOfCopy(record));
+    .filter((record) => !isOfCopy(record))
+    .concat(
+      // An earlier release could not restore the export.
+      state.catalog.hooks.flatMap(
+        (hook) => (clusterSupports(state, hook.since) && hook.exportedRecords?.(state)) || [],
+      ),
+    );
   const seeds = [...new Set([...storedShippedSeeds(state), ...needs.seeds])]
     .map((name) => viewSeed(ctx, name))
     .filter(({ root }) => root !== null);

@@ -1,4 +1,5 @@
 import type { FeatureCore } from '#core/peer/feature.ts';
+import type { ApplyHook } from '#core/state/types.ts';
 import {
   abandonRun,
   addTarget,
@@ -13,14 +14,22 @@ import {
   updateTarget,
 } from './core/commands.ts';
 import { offsiteController } from './core/controller.ts';
-import { pins, targets } from './model.ts';
+import { formerTargets, pins, targets } from './model.ts';
 
 export { accessDigest, ReplacedAccess, replaceAccess } from './core/commands.ts';
 export { coverageOf } from './core/coverage.ts';
 export { offsiteProblems, repairedDamage } from './core/problems.ts';
 
+const exportHook: ApplyHook = {
+  since: formerTargets.since,
+  run: () => {},
+  exportedRecords: (state) =>
+    [...targets.all(state)].map(([name, { url }]) => ({ key: `${formerTargets.prefix}/${name}`, value: { url } })),
+};
+
 export const offsiteCore: FeatureCore = {
-  records: [targets, pins],
+  records: [targets, pins, formerTargets],
+  afterApply: [exportHook],
   commands: [
     addTarget,
     updateTarget,

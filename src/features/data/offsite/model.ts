@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { defineRecord } from '#core/state/descriptors.ts';
-import { Bytes, ChunkIdSchema, Closed, NodeIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
+import { Bytes, ChunkIdSchema, CLOSED, Closed, NodeIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
 import { NAME_PATTERN } from '#model/task-spec.ts';
 
 // The replicated records of off-site backups. They are not exported: a restored cluster must not write to the target unasked.
@@ -190,5 +190,16 @@ export const Roots = Type.Array(ChunkIdSchema, { maxItems: OFFSITE_LIMITS.rootsP
 export const targets = defineRecord({ prefix: 'offsite-target', schema: Target, since: OFFSITE_VERSION });
 /** The snapshots that an attempt is uploading, by `EPOCH.PART`. No machine collects their chunks. */
 export const pins = defineRecord({ prefix: 'offsite-pins', schema: Roots, since: OFFSITE_VERSION });
+
+/**
+ * A target of the cluster from which this one was restored, until it is added again or removed. An export holds each target in this
+ * form, without credentials or key.
+ */
+export const formerTargets = defineRecord({
+  prefix: 'offsite-former',
+  schema: Type.Pick(Target, ['url'], CLOSED),
+  since: 15,
+  exported: true,
+});
 
 export const attemptOf = (target: Target | undefined): Attempt | undefined => target?.runs[0]?.attempt;

@@ -3,7 +3,7 @@ import type { FeatureCore } from '#core/peer/feature.ts';
 import { addEvent } from '#core/state/change.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
-import type { ClusterState } from '#core/state/types.ts';
+import type { ApplyHook, ClusterState } from '#core/state/types.ts';
 import { BACKUP_CHECKS_VERSION } from '#model/backup-checks.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { NEEDS_VERSION } from '#model/needs.ts';
@@ -75,7 +75,18 @@ export const recordDelivery = defineCommand({
   },
 });
 
+/** First records version whose exports hold the webhooks. */
+const EXPORTED_SINCE = 15;
+
+const exportHook: ApplyHook = {
+  since: EXPORTED_SINCE,
+  run: () => {},
+  exportedRecords: (state) =>
+    [...webhooks.all(state)].map(([name, value]) => ({ key: `${webhooks.prefix}/${name}`, value })),
+};
+
 export const alertsCore: FeatureCore = {
+  afterApply: [exportHook],
   records: [webhooks, openAlerts],
   commands: [addWebhook, removeWebhook, recordDelivery],
 };

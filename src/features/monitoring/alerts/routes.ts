@@ -7,7 +7,8 @@ import { Name } from '#features/cluster/api-access/model.ts';
 import { addWebhook, removeWebhook, webhooks } from './core.ts';
 import { eventsOf, NewWebhook, type Webhook, WebhookView } from './model.ts';
 import { checkReceiver, normalizeReceiver } from './receiver.ts';
-import { deliver, sealTarget } from './send.ts';
+import { sealTarget } from './sealed-target.ts';
+import { deliver } from './send.ts';
 
 const params = Type.Object({ name: Name });
 

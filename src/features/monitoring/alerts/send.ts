@@ -9,22 +9,13 @@ import { describeNetworkError } from '#model/network-errors.ts';
 import { checker } from '#model/record-schemas.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { nodeName } from '#services/api/views.ts';
-import { decrypt, encrypt } from '#features/applications/secrets/service.ts';
 import { DeliveryError, quoteReceiver } from './delivery-error.ts';
 import { guessFormat, type Notification, type Payload, payloadOf } from './formats.ts';
-import type { NewWebhook, Target, Webhook } from './model.ts';
+import type { Target, Webhook } from './model.ts';
+import { openTarget } from './sealed-target.ts';
 
 const TIMEOUT_MS = 10_000;
 const MAX_RETRY_AFTER_MS = 3_600_000;
-
-/** The URL of a chat webhook is itself a credential. */
-export function sealTarget({ dataKeys }: ApiContext, { name, url, secret, from, password, ca }: NewWebhook): string {
-  const target = Buffer.from(JSON.stringify({ url, secret, from, password, ca }));
-  return Buffer.from(encrypt(dataKeys, `webhook/${name}`, target)).toString('base64');
-}
-
-export const openTarget = ({ dataKeys }: Pick<ApiContext, 'dataKeys'>, { name, sealed }: Webhook): Target =>
-  JSON.parse(decrypt(dataKeys, `webhook/${name}`, Buffer.from(sealed, 'base64')).toString());
 
 /** Describes the fields that we read from an error of Telegram's Bot API. */
 const TelegramError = Type.Object({

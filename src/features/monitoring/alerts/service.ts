@@ -33,7 +33,7 @@ import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
 import { Pinger } from './pinger.ts';
 import { webhookRoutes } from './routes.ts';
-import { openTarget } from './send.ts';
+import { openTarget } from './sealed-target.ts';
 import { serverOfUrl } from '#model/dependencies.ts';
 import { gitAlerts, isBeingUpdated, updateAlerts } from './update-alerts.ts';
 import { FAULTS_VERSION } from '#model/machine-faults.ts';

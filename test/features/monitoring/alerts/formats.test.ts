@@ -11,7 +11,8 @@ import {
 } from '#features/monitoring/alerts/model.ts';
 import { Outbox } from '#features/monitoring/alerts/outbox.ts';
 import { Pinger } from '#features/monitoring/alerts/pinger.ts';
-import { deliver, sealTarget } from '#features/monitoring/alerts/send.ts';
+import { sealTarget } from '#features/monitoring/alerts/sealed-target.ts';
+import { deliver } from '#features/monitoring/alerts/send.ts';
 import { BOT_TOKEN, startChatMock } from './chat-mock.ts';
 import { added, api, failing, time } from './sender.ts';
 

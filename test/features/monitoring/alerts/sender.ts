@@ -1,7 +1,7 @@
 import type { ClusterState } from '#core/state/types.ts';
 import type { Alert, NewWebhook, Webhook } from '#features/monitoring/alerts/model.ts';
 import { checkReceiver, normalizeReceiver } from '#features/monitoring/alerts/receiver.ts';
-import { sealTarget } from '#features/monitoring/alerts/send.ts';
+import { sealTarget } from '#features/monitoring/alerts/sealed-target.ts';
 import type { ApiContext } from '#services/api/context.ts';
 
 export const time = { nowMs: 0 };

@@ -1,11 +1,13 @@
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { ClusterView } from '#services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { bytes, note, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
 import type { FeatureRestores } from '#features/restore-hooks.ts';
 import type { Restored } from '../restore-export.ts';
+import type { Wait } from '../restore-status.ts';
 import { throughElections } from '../restore-retry.ts';
 import type { OpenTarget, Source } from '../source.ts';
 import { addSourceOptions, type SourceFlags } from './source-options.ts';
@@ -79,13 +81,15 @@ async function restore(
   throwProblems(done, time);
   if (format === 'json') return;
   note(`as of ${time}; task-org ps shows how they start`);
-  if (done.guard.isOn) return;
-  if (source.kind === 'url')
-    note(
-      `To resume off-site backups: task-org offsite add NAME ${options.from} --adopt, with the same key and connection flags. If a machine was stolen, then run: task-org cluster rotate-keys`,
-    );
-  else if (source.kind === 'directory')
-    note('Off-site targets are not restored. To back this cluster up: task-org offsite add');
+  if (!done.guard.isOn && only.length === 0 && stack === undefined) await noteWhatIsLeft(client);
+}
+
+async function noteWhatIsLeft(client: ApiClient): Promise<void> {
+  const { offsiteProblems = [] } = await client.get<ClusterView>('/v1/cluster');
+  for (const { cause, remedy } of offsiteProblems) note(`${cause}; ${remedy}`);
+  const { items } = await client.get<{ items: unknown[] }>('/v1/webhooks');
+  if (items.length === 0) note('The snapshot has no webhook, so no alerts are sent: task-org webhook add');
+  note('If a machine was stolen, replace the keys after adding the off-site targets: task-org cluster rotate-keys');
 }
 
 function printTasks(done: Restored, format: string): void {
@@ -111,8 +115,9 @@ async function printWaiting(client: ApiClient, { manifest }: Source, done: Resto
         `${name} keeps the address ${document.address}: its machine must be in that subnet, and no other may use it`,
       ]);
   // The restore is done, so it does not fail if the cluster cannot say this.
-  const waiting = await whyWaiting(client, [...restored]).catch(() => new Map<string, string>());
-  printWarnings([...waiting].map(([name, reason]) => `${name} does not run yet: ${reason}`));
+  const waiting = await whyWaiting(client, [...restored]).catch(() => new Map<string, Wait>());
+  printWarnings([...waiting].map(([name, { reason }]) => `${name} does not run yet: ${reason}`));
+  if (waiting.values().some(({ isBlocked }) => isBlocked)) process.exitCode = 1;
   if (waiting.size > 0)
     note(
       'task-org why TASK says more. Give a machine what a task asks for, or change the task with apply or compose up.',

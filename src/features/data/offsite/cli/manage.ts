@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
-import { TaskOrgError } from '#model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, forEachName } from '#terminal/command.ts';
 import {
   addCredentialOptions,
@@ -67,7 +67,9 @@ export function rmCommand(offsite: Command): void {
     .addHelpText('after', examples('task-org offsite rm cloud'));
   clientAction(command, (client, names: string[], { yes }: { yes?: boolean }) =>
     forEachName(names, async (name) => {
-      await warnAndAsk(removalWarnings(await client.get(targetPath(name)), Date.now()), `Remove ${name}?`, yes);
+      // A target from before a restore of the cluster is known only to the removal.
+      const target = await client.get<TargetView>(targetPath(name)).catch(ignoreNotFound);
+      if (target !== undefined) await warnAndAsk(removalWarnings(target, Date.now()), `Remove ${name}?`, yes);
       const { url } = await client.json<TargetView>('DELETE', targetPath(name));
       print(name);
       note(`The snapshots stay at ${url}. Keep the recovery key for as long as you need them.`);

@@ -11,6 +11,7 @@ import {
   attemptOf,
   Failure,
   Findings,
+  formerTargets,
   OFFSITE_LIMITS,
   OFFSITE_VERSION,
   pins,
@@ -54,6 +55,8 @@ export function additionRefusal(state: ClusterState, added: Located): Refusal | 
   return locationRefusal(state, added);
 }
 
+export const NO_HISTORY = { runs: [], results: [], backup: { failures: 0 }, verify: { failures: 0 } };
+
 export const addTarget = defineCommand({
   name: 'offsite.add',
   since,
@@ -61,8 +64,9 @@ export const addTarget = defineCommand({
   apply: (change, added) => {
     const refusal = additionRefusal(change.state, added);
     if (refusal !== undefined) return refusal;
-    const history = { runs: [], results: [], backup: { failures: 0 }, verify: { failures: 0 } };
-    targets.put(change, added.name, { ...added, ...history, addedAt: change.at });
+    targets.put(change, added.name, { ...added, ...NO_HISTORY, addedAt: change.at });
+    for (const [former, { url }] of [...formerTargets.all(change.state)])
+      if (former === added.name || url === added.url) formerTargets.delete(change, former);
     addEvent(change, 'offsite.added', added.name, `off-site target ${added.name} added: ${added.url}`);
     return OK;
   },
@@ -110,6 +114,7 @@ export const removeTarget = defineCommand({
   since,
   schema: Closed({ name }),
   apply: (change, { name }) => {
+    if (formerTargets.get(change.state, name)) formerTargets.delete(change, name);
     const target = targets.get(change.state, name);
     if (target === undefined) return OK;
     unpin(change, target);

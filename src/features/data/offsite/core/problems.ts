@@ -2,7 +2,7 @@ import { withNames } from '#core/state/peer-name.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { formatDuration } from '#model/human-units.ts';
 import type { OffsiteProblemView } from '#model/offsite-views.ts';
-import { type Target, targets } from '../model.ts';
+import { formerTargets, type Target, targets } from '../model.ts';
 import { staleAfterMs } from './schedule.ts';
 import { isStale } from './status.ts';
 
@@ -47,11 +47,20 @@ function problemsOfTarget(target: Target, wall: number): OffsiteProblemView[] {
   );
 }
 
+const problemsOfFormerTargets = (state: ClusterState): OffsiteProblemView[] =>
+  [...formerTargets.all(state)].map(([name, { url }]) => ({
+    target: name,
+    kind: 'stale',
+    cause: `off-site target ${name} gets no backups since this cluster was restored`,
+    remedy: `once the original cluster is gone, run task-org offsite add ${name} ${url} --adopt with its key and credentials; to do without it, run task-org offsite rm ${name}`,
+  }));
+
 /** From the records and the clock alone, so a target also turns stale while no run can start. */
 export const offsiteProblems = (state: ClusterState, wall: number): OffsiteProblemView[] =>
   [...targets.all(state).values()]
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .flatMap((target) => problemsOfTarget(target, wall))
+    .concat(problemsOfFormerTargets(state))
     .map((problem) => ({ ...problem, cause: withNames(state, problem.cause) }));
 
 /** Damage that a check has just found and that is gone. A backup can repair it before anybody has been alerted. */

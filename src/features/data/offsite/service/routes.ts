@@ -11,11 +11,12 @@ import { type ApiContext, expectOk, proposeCommand } from '#services/api/context
 import { documentBody, route, type Routes } from '#services/api/openapi.ts';
 import { listOf } from '#services/api/schemas.ts';
 import { findNode, listing, nodeName } from '#services/api/views.ts';
-import { additionRefusal, addTarget, removeTarget, requestRun, updateTarget } from '../core/commands.ts';
+import { additionRefusal, addTarget, NO_HISTORY, removeTarget, requestRun, updateTarget } from '../core/commands.ts';
 import { removalWarnings, retentionWarnings } from '../core/history-loss.ts';
 import { statusOf } from '../core/status.ts';
 import {
   attemptOf,
+  formerTargets,
   OFFSITE_VERSION,
   type RunRequest,
   type Target,
@@ -50,6 +51,14 @@ async function find({ driver }: Context, name: string): Promise<Target> {
   const target = targets.get(driver.peer.state(), name);
   if (!target) throw new TaskOrgError('not_found', `there is no ${about(name)}`, { hint: 'task-org offsite ls' });
   return target;
+}
+
+/** A target of the cluster before its restore, as one that has never run. */
+function formerTarget({ driver, clock }: Context, name: string): Target | undefined {
+  const state = driver.peer.state();
+  const url = targets.get(state, name) ? undefined : formerTargets.get(state, name)?.url;
+  if (url === undefined) return undefined;
+  return { name, url, sealed: new Uint8Array(), settings: DEFAULT_SETTINGS, ...NO_HISTORY, addedAt: clock.wall() };
 }
 
 async function view({ driver: { peer }, clock, rpc }: Context, target: Target): Promise<TargetView> {
@@ -203,7 +212,7 @@ export function offsiteRoutes(app: Routes, ctx: Context): void {
     '/offsite/:name',
     route('admin', 'Remove a target; its snapshots stay', TargetView, { params }),
     async ({ params: { name } }) => {
-      const shown = await view(ctx, await find(ctx, name));
+      const shown = await view(ctx, formerTarget(ctx, name) ?? (await find(ctx, name)));
       await proposeCommand(ctx, about(name), removeTarget, { name });
       return withWarnings(shown, removalWarnings(shown, ctx.clock.wall()));
     },
