@@ -6,7 +6,7 @@ import { serviceConfigFile } from '#client/local-peer.ts';
 import { type ConfigOrigin, resolveConfig } from '#model/config.ts';
 import type { PeerSettings } from '#model/config-schema.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { expandHome, readTextFile } from '#adapters/host/text-file.ts';
+import { expandDataDir, expandHome, readTextFile } from '#adapters/host/text-file.ts';
 
 /**
  * `1`: this machine takes every lease of an exclusive replica for valid for an hour, so that neither agent nor boot nor guard ends
@@ -137,11 +137,14 @@ export function loadSettings(
     throw new TaskOrgError('invalid_input', '--cluster-key-file needs mDNS', {
       hint: 'remove --no-mdns, or join with a token',
     });
-  const dataDir = resolve(resolved.config.dataDir === '' ? join(homedir(), '.task-org') : resolved.config.dataDir);
+  const dataDir = resolve(
+    resolved.config.dataDir === '' ? join(homedir(), '.task-org') : expandDataDir(resolved.config.dataDir),
+  );
   const { api, clusterKeyFile } = resolved.config;
   return {
     settings: {
       ...resolved.config,
+      dataDir: expandDataDir(resolved.config.dataDir),
       clusterKeyFile: expandHome(clusterKeyFile),
       api: { ...api, certFile: expandHome(api.certFile), keyFile: expandHome(api.keyFile) },
     },

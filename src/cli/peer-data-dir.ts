@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { expandDataDir } from '#adapters/host/text-file.ts';
 import { homeDataDir } from '#client/local-peer.ts';
 
 /** The one setting that the supervisor needs too. Undefined for the default. */
@@ -7,7 +8,7 @@ export async function namedDataDir(argv: readonly string[], env: NodeJS.ProcessE
   const at = argv.findIndex((a) => a === '--data-dir' || a.startsWith('--data-dir='));
   const flag = at === -1 ? undefined : argv[at]?.includes('=') ? argv[at]?.slice('--data-dir='.length) : argv[at + 1];
   const named = flag || env.TASKORG_DATA_DIR;
-  if (named) return resolve(named);
+  if (named) return resolve(expandDataDir(named));
   // The parser would stay in the supervisor's memory, so it is loaded only if it may find something.
   if (!argv.some((arg) => /^--config|^(--set=)?dataDir=/.test(arg))) return undefined;
   const { loadSettings } = await import('#agent/settings.ts');

@@ -4,7 +4,7 @@ import type { RequestOptions } from 'node:https';
 import { join } from 'node:path';
 import { text as readAll } from 'node:stream/consumers';
 import { type ErrorCode, type FieldIssue, TaskOrgError } from '#model/errors.ts';
-import { readTextFile } from '#adapters/host/text-file.ts';
+import { expandDataDir, readTextFile } from '#adapters/host/text-file.ts';
 import { type Context, findContext } from './contexts.ts';
 import { defaultDataDir } from './local-peer.ts';
 import { receivedKind } from '#model/released/error-texts.ts';
@@ -56,7 +56,7 @@ export function resolveTarget(flags: {
   const dataDir = flags.dataDir ?? env.TASKORG_DATA_DIR;
   const name = flags.context ?? (flags.dataDir === undefined ? env.TASKORG_CONTEXT || undefined : undefined);
   const context = name !== undefined || dataDir === undefined ? findContext(name) : undefined;
-  return context ? targetOf(context) : { host: `unix:${join(dataDir ?? defaultDataDir(), 'api.sock')}` };
+  return context ? targetOf(context) : { host: `unix:${join(expandDataDir(dataDir ?? defaultDataDir()), 'api.sock')}` };
 }
 
 const isUntrusted = (cause: unknown): boolean =>

@@ -5,7 +5,7 @@ import { formatBytes, formatDuration, parseBytes, parseDurationMs } from './huma
 import { ADDRESS_FORMS, PEER_PORT, toMultiaddr } from './peer-address.ts';
 import { checkValue, describeValue, isRecord, joinPath } from './schema-check.ts';
 import { didYouMean } from './suggest.ts';
-import { sizeWarning, tildeWarning } from './typed-values.ts';
+import { sizeWarning } from './typed-values.ts';
 import { formatOf, readSource } from './yaml-source.ts';
 
 // The peer's config: flags before environment (TASKORG_*) before file before defaults. Every wrong or unknown key is an
@@ -88,7 +88,7 @@ export function resolveConfig(sources: ConfigSources): ConfigResult {
   if (issues.length > 0) return { ok: false, issues };
   const warnings = [...values].flatMap(([key, { value, origin }]) => {
     const isSize = BY_KEY.get(key)?.schema.unit === 'bytes';
-    const warning = isSize ? sizeWarning(value) : key === 'dataDir' && tildeWarning(config.dataDir);
+    const warning = isSize && sizeWarning(value);
     return warning ? `${key}: ${warning} (${origin})` : [];
   });
   return { ok: true, config, warnings, origins: Object.fromEntries([...values].map(([key, v]) => [key, v.origin])) };

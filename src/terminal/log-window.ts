@@ -1,23 +1,11 @@
 import type { Command } from 'commander';
 import { parseDate } from '#model/dates.ts';
-import { parseDurationMs } from '#model/human-units.ts';
-import { readsBounds, type TimeRule } from './point-in-time.ts';
+import { readsBounds } from './point-in-time.ts';
 
 // `--since` and `--until` of logs, with Docker's meanings. The client filters lines by their timestamps.
 
-export const LOG_TIMES: TimeRule = {
-  day: 'start',
-  dayZone: 'local',
-  // Unix seconds, a negative age, and a line's timestamp, which keeps its fraction of a millisecond.
-  ownForms(text, nowMs) {
-    if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000;
-    const aheadMs = text.startsWith('-') ? parseDurationMs(text.slice(1)) : undefined;
-    return aheadMs === undefined ? parseDate(text, LOG_TIMES) : nowMs + aheadMs;
-  },
-};
-
 export function addWindowOptions(command: Command): Command {
-  return readsBounds(command, LOG_TIMES)
+  return readsBounds(command, { keepsFractions: true })
     .option(
       '--since <time>',
       'only lines from this time on: an age such as 42m, or 2026-01-31T12:00:00Z; local without a zone',
@@ -37,7 +25,7 @@ export function timeFilter({ since, until, timestamps }: TimeWindow): (line: str
   let isInside = false;
   return (line) => {
     const [timestamp = ''] = line.split(' ', 1);
-    const at = parseDate(timestamp, LOG_TIMES);
+    const at = parseDate(timestamp);
     // Without a time, it is the rest of a very long line.
     if (at === undefined) return isInside ? line : undefined;
     isInside = at >= (since ?? 0) && (!until || at <= until);

@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
-import { expandHome, readInput } from '#adapters/host/text-file.ts';
+import { expandDataDir, expandHome, readInput } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { sizeWarning, tildeWarning, typedZone, zoneWarning } from '#model/typed-values.ts';
+import { sizeWarning, typedZone, zoneWarning } from '#model/typed-values.ts';
 import { printWarnings } from './output.ts';
 
-/** These name a directory that is created, or that is on another machine. Released versions take `~` in them literally. */
-const LITERAL_PATHS = ['data-dir', 'dir', 'output', 'staging-dir', 'to', 'workdir'];
+/** These may start with a path, although their value has another name. */
+const OTHER_PATHS = ['env-file', 'from', 'volume'];
 /** These have checks of their own. */
 const CHECKED_SIZES = ['bwlimit', 'memory'];
 
@@ -13,18 +13,18 @@ const CHECKED_SIZES = ['bwlimit', 'memory'];
 export function checkTypedFlags(command: Command): void {
   for (const option of command.options) {
     const kind = /[<[](zone|size|file|dir|directory|path|source|zip)[>\]]$/.exec(option.flags)?.[1];
-    if (kind === undefined) continue;
+    if (kind === undefined && !OTHER_PATHS.includes(option.name())) continue;
     const parse = option.parseArg ?? ((text: string): unknown => text);
     option.argParser((text, previous: unknown) => parse(readFlag(option.name(), kind, text), previous));
   }
 }
 
-function readFlag(name: string, kind: string, typed: string): string {
+function readFlag(name: string, kind: string | undefined, typed: string): string {
   if (CHECKED_SIZES.includes(name)) return typed;
-  const text = LITERAL_PATHS.includes(name) ? typed : expandHome(typed);
-  const message = kind === 'zone' ? zoneWarning(text) : kind === 'size' ? sizeWarning(text) : tildeWarning(text);
+  if (kind !== 'zone' && kind !== 'size') return name === 'data-dir' ? expandDataDir(typed) : expandHome(typed);
+  const message = kind === 'zone' ? zoneWarning(typed) : sizeWarning(typed);
   if (message) printWarnings([`--${name}: ${message}`]);
-  return kind === 'zone' ? typedZone(text) : text;
+  return kind === 'zone' ? typedZone(typed) : typed;
 }
 
 /** A second line, quotes, JSON, netrc, or a name before the value, as in the credentials files of other programs. */

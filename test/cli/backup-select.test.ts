@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { backupAt, backupById } from '#features/data/backup/cli/backup/select.ts';
-import { parseTime, RESTORE_TIMES } from '#terminal/point-in-time.ts';
+import { parseTime } from '#model/typed-time.ts';
 import { completedAt } from '#model/backups.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 
@@ -20,12 +20,10 @@ test.each([
   ['2026-05-31T14:00:00+0200', NOW],
   ['2026-05-31 08:00', new Date(2026, 4, 31, 8).getTime()],
   ['2026-05-30', new Date(2026, 4, 31).getTime() - 1],
-])('--at %s', (text, atMs) => expect(parseTime('--at', text, RESTORE_TIMES, NOW)).resolves.toMatchObject({ atMs }));
+])('--at %s', (text, atMs) => expect(parseTime('--at', text, 'end', NOW)).resolves.toMatchObject({ atMs }));
 
 test.each(['', '0', '10', '05/06/2026', '2026-02-30', '2026-05-31T25:00'])('--at %j is refused', (text) =>
-  expect(parseTime('--at', text, RESTORE_TIMES, NOW)).rejects.toThrow(
-    text.includes('/') ? 'ambiguous' : 'expected an age',
-  ),
+  expect(parseTime('--at', text, 'end', NOW)).rejects.toThrow(text.includes('/') ? 'ambiguous' : 'expected an age'),
 );
 
 test('a time selects the last backup before it, never a later one or a branch', () => {

@@ -1,18 +1,17 @@
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { completedAt, snapshotAt } from '#model/backups.ts';
-import { formatTime, localOffset, SEARCH_DATES } from '#model/dates.ts';
+import { type DayEdge, formatTime, localOffset } from '#model/dates.ts';
 import { formatAge } from '#model/human-units.ts';
-import { LOG_TIMES } from '#terminal/log-window.ts';
+import { parseTime } from '#model/typed-time.ts';
 import { time } from '#terminal/output.ts';
-import { parseTime, readPointInTime, RESTORE_TIMES, type TimeRule } from '#terminal/point-in-time.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
 
 /** A Monday, 17:58 in Berlin. */
 const NOW = Date.parse('2027-01-04T16:58:10.123Z');
-const ANY_FORM: TimeRule = { ...SEARCH_DATES, otherForms: /./ };
 
-const read = async (text: string, rule = RESTORE_TIMES, nowMs = NOW): Promise<number> =>
-  (await parseTime('--at', text, rule, nowMs)).atMs;
+const read = async (text: string, edge: DayEdge = 'end', nowMs = NOW): Promise<number> =>
+  (await parseTime('--at', text, edge, nowMs)).atMs;
 
 afterEach(() => {
   vi.unstubAllEnvs();
@@ -51,6 +50,24 @@ describe('in Berlin', () => {
     ['01/01/2027', '2027-01-01T22:59:59.999Z'],
     ['Mon Jan  4 16:58:00 CET 2027', '2027-01-04T15:58Z'],
     ['Jan 4, 2027, 4:58:10\u202fPM', '2027-01-04T15:58:10Z'],
+    ['Mon Jan 4 09:58:00 2027 -0500', '2027-01-04T14:58Z'],
+    ['Thu Dec 31 18:00:07 2026 +0100', '2026-12-31T17:00:07Z'],
+    ['Thu Dec 31 18:00:07 2026', '2026-12-31T17:00:07Z'],
+    ['Thu, 31 Dec 2026 18:00:07 +0530', '2026-12-31T12:30:07Z'],
+    ['2026-12-31 18:00:07 +0100', '2026-12-31T17:00:07Z'],
+    ['31 May 2026 23:30 -0500', '2026-06-01T04:30Z'],
+    ['1 Feb 2026 08:30:31 GMT', '2026-02-01T08:30:31Z'],
+    ['Dec 31 18:00', '2026-12-31T17:00Z'],
+    ['1798736407', '2026-12-31T17:00:07Z'],
+    ['last night at 11', '2027-01-03T22:00Z'],
+    ['11:30pm last night', '2027-01-03T22:30Z'],
+    ['Last night 2am', '2027-01-04T01:00Z'],
+    ['last night at 2', '2027-01-04T01:00Z'],
+    ['last night at 12', '2027-01-03T23:00Z'],
+    ['last night at midnight', '2027-01-03T23:00Z'],
+    ['this morning at 8', '2027-01-04T07:00Z'],
+    ['yesterday evening at 7', '2027-01-03T18:00Z'],
+    ['yesterday afternoon 15:30', '2027-01-03T14:30Z'],
     // The repeated hour means its first pass, and the missing one is read with the offset from before.
     ['2026-10-25 02:30', '2026-10-25T00:30Z'],
     ['25 Oct 2026 02:30', '2026-10-25T00:30Z'],
@@ -60,10 +77,10 @@ describe('in Berlin', () => {
     expect(new Date(await read(text))).toEqual(new Date(instant));
   });
 
-  it('a search starts at the beginning of a spoken day', async () => {
+  it('a search starts at the beginning of a local day, however that is spelled', async () => {
     vi.stubEnv('TZ', 'Europe/Berlin');
-    for (const rule of [SEARCH_DATES, LOG_TIMES, ANY_FORM])
-      expect(await read('yesterday', rule)).toBe(Date.parse('2027-01-02T23:00Z'));
+    for (const text of ['yesterday', '2027-01-03', '3 Jan 2027'])
+      expect(await read(text, 'start')).toBe(Date.parse('2027-01-02T23:00Z'));
   });
 });
 
@@ -72,6 +89,13 @@ it.each([
   ...[
     'last night',
     'this morning',
+    'this morning at 8pm',
+    'last night at 6',
+    'tonight at 2',
+    'friday night at 2',
+    '30 Feb 2026',
+    '4/31/2026',
+    '3600',
     'December',
     'Dec 2026',
     '30.02.2026',
@@ -82,16 +106,9 @@ it.each([
   ...['2026-13-01', '2026-02-29 08:00', '0', '18', `${'1 hour '.repeat(50)}ago`],
 ])('refuses %j', (text) => expect(read(text)).rejects.toThrow('expected an age'));
 
-it.each(['01/02/2027', '1.2.2027', '01-02-2027 18:00'])('refuses %s with both readings', (text) =>
-  expect(read(text)).rejects.toThrow('it can mean 2027-01-02 or 2027-02-01'),
-);
-
-it('a flag that took any date keeps its reading, and warns of the other', async () => {
-  const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
-  expect(await read('01/02/2027', ANY_FORM)).toBe(new Date(2027, 0, 2).getTime());
-  expect(write).toHaveBeenCalledWith(expect.stringContaining('2027-01-02 or 2027-02-01'));
-  expect(await read('Dec 31 18:00', ANY_FORM)).toBe(new Date(2026, 11, 31, 18).getTime());
-  expect(await read('2 hours ago', ANY_FORM)).toBe(NOW - 7_200_000);
+it.each(['01/02/2027', '1.2.2027', '01-02-2027 18:00'])('refuses %s with both readings', async (text) => {
+  for (const edge of ['start', 'end'] as const)
+    await expect(read(text, edge)).rejects.toThrow('it can mean 2027-01-02 or 2027-02-01');
 });
 
 it('any text gives an instant or invalid_input', async () => {
@@ -139,7 +156,7 @@ describe('typed back', () => {
           const texts = [formatTime(at), time(at), formatTime(at, { offsetMinutes: localOffset(at) })];
           vi.stubEnv('TZ', readIn);
           for (const text of texts) {
-            for (const rule of [SEARCH_DATES, LOG_TIMES, ANY_FORM]) expect(await read(text, rule)).toBe(at);
+            expect(await read(text, 'start')).toBe(at);
             expect(snapshotAt(all, await read(text), completedAt)).toBe(one);
             expect(snapshotAt(all, await read(text), (backup) => backup.at)).toBe(one);
           }
@@ -152,7 +169,7 @@ describe('typed back', () => {
     fc.assert(
       fc.property(start, fc.oneof(fc.nat(100_000), fc.nat(1e7), fc.nat(1e9)), zone, async (at, ageMs, readIn) => {
         vi.stubEnv('TZ', readIn);
-        const understood = await read(`${formatAge(ageMs)} ago`, RESTORE_TIMES, at + ageMs);
+        const understood = await read(`${formatAge(ageMs)} ago`, 'end', at + ageMs);
         expect(understood).toBeGreaterThanOrEqual(at);
         expect(formatAge(at + ageMs - understood)).toBe(formatAge(ageMs));
       }),
@@ -160,16 +177,13 @@ describe('typed back', () => {
     ));
 });
 
-it.each(['local', 'utc'] as const)(
-  '--at warns of the future, but not of the end of today, with %s dates',
-  async (dayZone) => {
-    // It is already 5 January there.
-    vi.stubEnv('TZ', 'Asia/Tokyo');
-    vi.spyOn(Date, 'now').mockReturnValue(NOW);
-    const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
-    const future = ['tomorrow', '2030-01-01', '2027-01-06', '2027-01-05 18:00'];
-    for (const text of [...future, 'today', '2027-01-05', '2027-01-04', '5 Jan 2027', 'now', '1h'])
-      await readPointInTime(text, { ...RESTORE_TIMES, dayZone });
-    expect(stderr.mock.calls.join('').match(/(?<=warning: --at ).*(?= is in the future)/g)).toEqual(future);
-  },
-);
+it('--at warns of the future, but not of the end of today', async () => {
+  // It is already 5 January there.
+  vi.stubEnv('TZ', 'Asia/Tokyo');
+  vi.spyOn(Date, 'now').mockReturnValue(NOW);
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  const future = ['tomorrow', '2030-01-01', '2027-01-06', '2027-01-05 18:00'];
+  for (const text of [...future, 'today', '2027-01-05', '2027-01-04', '5 Jan 2027', 'now', '1h'])
+    await readPointInTime(text);
+  expect(stderr.mock.calls.join('').match(/(?<=warning: --at ).*(?= is in the future)/g)).toEqual(future);
+});

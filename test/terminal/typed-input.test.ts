@@ -1,8 +1,8 @@
+import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { expandHome } from '#adapters/host/text-file.ts';
 import { loadSettings } from '#agent/settings.ts';
 import { createProgram } from '#cli/program.ts';
 import { collect, finish } from '#terminal/command.ts';
@@ -21,6 +21,7 @@ function parse(flag: string): unknown {
   const program = createProgram();
   const command = program.command('verb').option('--file <file>', '', collect, []);
   command.option('--timezone <zone>').option('--sample <size>').option('--from <source>');
+  command.option('--to <dir>').option('--volume <name:path>');
   finish(program, 'task-org');
   program.parse(['verb', flag], { from: 'user' });
   return command.opts();
@@ -29,7 +30,10 @@ function parse(flag: string): unknown {
 it.each([
   ['--file=~/a', { file: [join(homedir(), 'a')] }, /^$/],
   ['--from=sftp://me@host/~/a', { from: 'sftp://me@host/~/a' }, /^$/],
-  ['--data-dir=~/a', { dataDir: '~/a' }, /not the home directory/],
+  ['--data-dir=~/a', { dataDir: join(homedir(), 'a') }, /^$/],
+  ['--to=~', { to: homedir() }, /^$/],
+  ['--to=./~/a', { to: './~/a' }, /^$/],
+  ['--volume=~/a:/b', { volume: `${homedir()}/a:/b` }, /^$/],
   ['--sample=512', { sample: '512' }, /512 means 512 bytes/],
   ['--sample=512b', { sample: '512b' }, /^$/],
   ['--timezone=CST', { timezone: 'CST' }, /America\/Chicago/],
@@ -42,11 +46,16 @@ it.each([
   expect(printed).toMatch(warning);
 });
 
-it('expands ~ in the files of the settings, and keeps a directory of that name', () => {
+it('expands ~ in the files of the settings, and in the data directory unless a peer is there already', () => {
   const { settings } = loadSettings(['--set', 'api.keyFile=~/a'], { TASKORG_CLUSTER_KEY_FILE: '~/a' });
   expect([settings.api.keyFile, settings.clusterKeyFile]).toEqual([join(homedir(), 'a'), join(homedir(), 'a')]);
-  mkdirSync(join(dir, '~'));
-  expect(expandHome('~/a', dir)).toBe('~/a');
+  expect(loadSettings([], { TASKORG_DATA_DIR: '~/a' })).toMatchObject({ dataDir: join(homedir(), 'a'), warnings: [] });
+  mkdirSync(join(dir, '~', 'a'), { recursive: true });
+  writeFileSync(join(dir, '~', 'a', 'identity.key'), '');
+  const script = `import { expandDataDir } from '${import.meta.resolve('#adapters/host/text-file.ts')}';
+    console.log(expandDataDir('~/a'), expandDataDir('~/b'));`;
+  const output = execFileSync(process.execPath, ['--input-type=module', '-e', script], { cwd: dir, encoding: 'utf8' });
+  expect(output).toBe(`~/a ${homedir()}/b\n`);
 });
 
 it.each([

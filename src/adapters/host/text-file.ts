@@ -9,9 +9,12 @@ import { readUpTo } from '#model/read-up-to.ts';
 const MAX_FILE_BYTES = 8 * 1024 * 1024;
 const READ_BYTES = 64 * 1024;
 
-/** No shell expands `~/` in a file or after `--flag=`. If `base` has a directory named `~`, the path keeps meaning that one. */
-export const expandHome = (path: string, base = '.'): string =>
-  path.startsWith('~/') && !existsSync(join(base, '~')) ? homedir() + path.slice(1) : path;
+/** No shell expands `~` in a file or after `--flag=`. */
+export const expandHome = (path: string): string => (/^~(\/|$)/.test(path) ? homedir() + path.slice(1) : path);
+
+/** A peer that an earlier release has put below a directory named `~` must not start empty elsewhere. */
+export const expandDataDir = (path: string): string =>
+  existsSync(join(path, 'identity.key')) ? path : expandHome(path);
 
 /** Also reads pipes and devices. Throws invalid_input if the file is unreadable, too large or wrongly encoded. */
 export function readTextFile(path: string): string {

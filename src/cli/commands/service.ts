@@ -1,7 +1,7 @@
 import { join, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { PROGRAM_DIR } from '#adapters/host/own-release.ts';
-import { expandHome } from '#adapters/host/text-file.ts';
+import { expandDataDir, expandHome } from '#adapters/host/text-file.ts';
 import { loadSettings } from '#agent/settings.ts';
 import { type InstalledService, installedService, isRoot, supervisorPid } from '#client/local-peer.ts';
 import {
@@ -43,7 +43,9 @@ async function describeService(given: readonly string[], named: string | undefin
   const args = given
     .flatMap((arg) => (PATH_FLAGS.some((flag) => arg.startsWith(`${flag}=`)) ? arg.split(/=(.*)/s, 2) : arg))
     .map((arg, i, all) =>
-      PATH_FLAGS.includes(all[i - 1] ?? '') ? resolve(all[i - 1] === '--data-dir' ? arg : expandHome(arg)) : arg,
+      PATH_FLAGS.includes(all[i - 1] ?? '')
+        ? resolve(all[i - 1] === '--data-dir' ? expandDataDir(arg) : expandHome(arg))
+        : arg,
     );
   const { settings, warnings } = loadSettings(args, {
     TASK_ORG_SERVICE: '1',
@@ -123,7 +125,7 @@ export function serviceCommands(program: Command): void {
     formatOption('table, or json'),
   );
   status.action(async ({ format }: { format: string }) => {
-    const found = await serviceStatus(namedDataDir(status) ?? serviceDataDir());
+    const found = await serviceStatus(expandDataDir(namedDataDir(status) ?? serviceDataDir()));
     if (!found.running) process.exitCode = 1;
     if (format === 'json') return print(JSON.stringify(found));
     print(`service   ${found.installed ? `${found.program} (manager: ${found.manager})` : 'not installed'}`);

@@ -1,6 +1,6 @@
 import type { CheckResult } from '#features/applications/stack-copies/model.ts';
 import type { ChecksView, CopyLink, CopyView } from '#features/applications/stack-copies/schemas.ts';
-import { parseAgeOrDate } from '#model/dates.ts';
+import { parseTime } from '#model/typed-time.ts';
 import { parseDurationMs } from '#model/human-units.ts';
 import { formatEndpoint } from '#model/endpoint.ts';
 import { schemeAt } from '#model/web-ports.ts';
@@ -21,10 +21,9 @@ const PURPOSES = { look: '', check: 'for a check', update: 'for an update' };
 function StartCopy({ stack }: { stack: string }) {
   const { now } = useCluster();
   const start = async (form: FormData) => {
-    const [at, lifetimeMs] = [textOf(form, 'at'), parseDurationMs(textOf(form, 'for'))];
-    // As for `--at`, a date alone means the end of that day.
-    const atMs = parseAgeOrDate(at, now, { day: 'end', dayZone: 'local' });
-    if (at !== '' && atMs === undefined) throw new Error('Data from: enter an age such as 2h, or a date and time.');
+    const at = textOf(form, 'at');
+    const lifetimeMs = parseDurationMs(textOf(form, 'for'));
+    const atMs = at === '' ? undefined : Math.floor((await parseTime('Data from', at, 'end', now)).atMs);
     if (lifetimeMs === undefined) throw new Error('Ends after: enter a duration such as 30m or 2h.');
     await call('POST', v1`/stacks/${stack}/copies`, { atMs, lifetimeMs });
   };

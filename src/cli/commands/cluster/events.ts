@@ -1,6 +1,5 @@
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
-import { SEARCH_DATES } from '#model/dates.ts';
 import type { EventView } from '#services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { print, time } from '#terminal/output.ts';
@@ -14,7 +13,7 @@ export function eventsCommand(program: Command): void {
     .option('--since <when>', `only events since ${AGE_OR_DATE}`)
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org events -f', 'task-org events --since 10m'));
-  readsBounds(command, { ...SEARCH_DATES, otherForms: /./ });
+  readsBounds(command);
   clientAction(command, async (client, options: { follow?: boolean; since?: number; format?: string }) => {
     const show = (e: EventView): void =>
       print(

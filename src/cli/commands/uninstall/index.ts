@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Command } from 'commander';
+import { expandDataDir } from '#adapters/host/text-file.ts';
 import { hasLeft } from '#adapters/data-dir/cluster-change.ts';
 import { PACKAGE_DIR, PROGRAM_DIR, releasesBase } from '#adapters/host/own-release.ts';
 import { ApiClient } from '#client/api-client.ts';
@@ -100,7 +101,7 @@ async function uninstall(options: Options): Promise<void> {
       hint: 'leave out --host and --context',
     });
   const named = options.dataDir ?? process.env.TASKORG_DATA_DIR;
-  const dir = chooseDataDir(named);
+  const dir = chooseDataDir(named && expandDataDir(named));
   const service = [installedService()].find((one) => one && realPath(one.dataDir) === realPath(dir));
   Object.assign(process.env, service?.env);
   const peer = await readPeer(service?.dataDir ?? dir);

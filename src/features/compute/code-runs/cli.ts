@@ -1,10 +1,9 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
 import { queryString } from '#client/query-string.ts';
-import { parseAgeOrDate, SEARCH_DATES } from '#model/dates.ts';
 import { clientAction, collect, examples, forEachName, formatOption, whole, wideOption } from '#terminal/command.ts';
 import { type Column, note, print, printList, time } from '#terminal/output.ts';
-import { readBound } from '#terminal/point-in-time.ts';
+import { AGE_OR_DATE, readsBounds } from '#terminal/point-in-time.ts';
 import { LANGUAGE_NAMES } from './document.ts';
 import { COMPARISONS, FILE_NAMES, STATUSES, TAR_NAMES } from './model.ts';
 import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from './schemas.ts';
@@ -112,11 +111,8 @@ const COLUMNS: readonly Column<RunView>[] = [
   { title: 'RESULT', value: describeRun, width: 72 },
 ];
 
-/** The peer reads the exact forms itself, in its own zone. */
-async function boundFor(flag: string, text: string | undefined): Promise<string | undefined> {
-  if (!text || parseAgeOrDate(text, 0, SEARCH_DATES) !== undefined) return text;
-  return new Date(await readBound(flag, text, SEARCH_DATES)).toISOString();
-}
+const isoOf = (atMs: number | undefined): string | undefined =>
+  atMs === undefined ? undefined : new Date(atMs).toISOString();
 
 function searchCommand(code: Command): void {
   const command = wideOption(code.command('search'))
@@ -124,10 +120,7 @@ function searchCommand(code: Command): void {
     .option('--id <prefix>', 'start of the id')
     .option('--user <name>', 'only runs of this user')
     .addOption(new Option('--status <status>', 'only runs with this status').choices(STATUSES))
-    .option(
-      '--since <time>',
-      "submitted since an age such as 10m, or a date; without a zone, a time is the peer's local time and a date alone is 00:00 UTC",
-    )
+    .option('--since <time>', `submitted since ${AGE_OR_DATE}`)
     .option('--until <time>', 'submitted up to a time or age, written as for --since')
     .addOption(new Option('--order <order>', 'which come first').choices(['newest', 'oldest']).default('newest'))
     .option('--limit <number>', 'runs per page', whole(1, 500), 50)
@@ -135,9 +128,14 @@ function searchCommand(code: Command): void {
     .option('-q, --quiet', 'only ids')
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code search --status run-failed --since 1h'));
-  clientAction(command, async (client, options: Options) => {
+  type Search = Partial<Record<'id' | 'user' | 'status' | 'order' | 'limit' | 'page', string>> & {
+    readonly since?: number;
+    readonly until?: number;
+  };
+  clientAction(readsBounds(command), async (client, options: Search) => {
     const { id, user, status, order, limit, page } = options;
-    const [since, until] = [await boundFor('--since', options.since), await boundFor('--until', options.until)];
+    const since = isoOf(options.since);
+    const until = isoOf(options.until);
     const query = queryString({ id, user, status, since, until, order, limit, page });
     const found = await client.get<RunPage>(`/v1/code${query}`);
     printList(found, COLUMNS, (run) => run.id, options);

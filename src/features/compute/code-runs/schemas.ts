@@ -93,7 +93,9 @@ export const SearchQuery = Closed({
   id: text('start of the id'),
   user: text('exact user'),
   status: Type.Optional(oneOf(STATUSES)),
-  since: text('submitted at or after: an ISO 8601 time, or an age such as 10m'),
+  since: text(
+    "submitted at or after: a time as for the CLI, such as 2026-01-31T12:00Z or 10m; without a zone it is the peer's local time",
+  ),
   until: text('submitted at or before'),
   order: Type.Optional(oneOf(['newest', 'oldest'])),
   limit: Type.Optional(Whole(1, 500)),

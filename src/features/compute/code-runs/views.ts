@@ -1,11 +1,11 @@
 import { peerName } from '#core/state/peer-name.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { parseAgeOrDate, SEARCH_DATES } from '#model/dates.ts';
 import type { NodeId } from '#model/ids.ts';
+import { parseTime } from '#model/typed-time.ts';
 import { activeRuns, allRuns, executors } from './core/commands.ts';
 import { memoryOf, whyPending } from './core/dispatch.ts';
 import { isAssigned, isFinished, type Run } from './model.ts';
-import { type Executors, invalid, type RunPage, type RunView, type SearchQuery } from './schemas.ts';
+import type { Executors, RunPage, RunView, SearchQuery } from './schemas.ts';
 
 export function viewRun(state: ClusterState, run: Run): RunView {
   const { id, status, spec, attempt, submittedAt, compile, execute } = run;
@@ -48,16 +48,10 @@ export function viewExecutors(state: ClusterState, isAlive: (node: NodeId) => bo
   return { items, waiting: active.filter((run) => !isAssigned(run)).length };
 }
 
-function parseTime(field: string, text: string, now: number): number {
-  const time = parseAgeOrDate(text, now, SEARCH_DATES);
-  if (time === undefined) throw invalid(field, 'expected a time such as 2026-01-31T12:00:00Z, or an age such as 10m');
-  return time;
-}
-
-export function searchRuns(state: ClusterState, query: SearchQuery, now: number): RunPage {
+export async function searchRuns(state: ClusterState, query: SearchQuery, now: number): Promise<RunPage> {
   const { id = '', user, status, order, limit = 50, page = 1 } = query;
-  const since = query.since ? parseTime('since', query.since, now) : 0;
-  const until = query.until ? parseTime('until', query.until, now) : Number.POSITIVE_INFINITY;
+  const since = query.since ? (await parseTime('since', query.since, 'start', now)).atMs : 0;
+  const until = query.until ? (await parseTime('until', query.until, 'start', now)).atMs : Number.POSITIVE_INFINITY;
   const found = allRuns(state)
     .filter((run) => run.id.startsWith(id) && run.submittedAt >= since && run.submittedAt <= until)
     .filter((run) => (user === undefined || run.spec.user === user) && (status === undefined || run.status === status))

@@ -6,7 +6,7 @@ import { isStoreUrl } from '#model/store-location.ts';
 import { NAME_PATTERN } from '#model/task-spec.ts';
 import type { ObjectStore } from '#ports/object-store.ts';
 import { hasConnectionOptions, readConnection } from '#terminal/connection-options.ts';
-import { readPointInTime, type TimeRule } from '#terminal/point-in-time.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
 import { type ClusterChoice, chooseCluster, describeClusters } from './choose-cluster.ts';
 import { readKeyFile } from './cli/recovery-key-file.ts';
 import type { SourceFlags } from './cli/source-options.ts';
@@ -89,7 +89,7 @@ export async function openSource(
   openTarget: OpenTarget,
   isForLostCluster = false,
 ): Promise<Source> {
-  const at = options.atMs ?? (options.at === undefined ? undefined : await readPointInTime(options.at, SNAPSHOT_TIMES));
+  const at = options.atMs ?? (options.at === undefined ? undefined : await readPointInTime(options.at));
   const location = await openLocation(client, from, options, openTarget);
   try {
     const own = async (): Promise<string> => (await client.get<{ clusterId: string }>('/v1/version')).clusterId;
@@ -196,6 +196,3 @@ const noKey = (message: string): TaskOrgError =>
   new TaskOrgError('invalid_input', message, {
     hint: 'it was shown, or written to a file, at the first export or by offsite add',
   });
-
-/** A snapshot's id is its time. Unlike in `restore`, a date alone means the end of that day in UTC, as it always has. */
-export const SNAPSHOT_TIMES: TimeRule = { day: 'end', dayZone: 'utc', otherForms: /./ };

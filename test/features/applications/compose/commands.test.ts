@@ -3,8 +3,8 @@ import { dockerBuildFlags } from '#features/applications/compose/cli/build-comma
 import { printTemplate } from '#features/applications/compose/cli/format.ts';
 import { selectRows } from '#features/applications/compose/cli/listings.ts';
 import { formatLine, wantsColor } from '#features/applications/compose/cli/log-lines.ts';
-import { LOG_TIMES, timeFilter } from '#terminal/log-window.ts';
-import { parseTime } from '#terminal/point-in-time.ts';
+import { timeFilter } from '#terminal/log-window.ts';
+import { parseTime } from '#model/typed-time.ts';
 import { publishedAddress } from '#features/applications/compose/cli/port.ts';
 import type { Replica } from '#features/applications/compose/cli/replicas.ts';
 import { decimalSize } from '#features/applications/compose/cli/sizes.ts';
@@ -12,7 +12,7 @@ import { decimalSize } from '#features/applications/compose/cli/sizes.ts';
 const NOON = Date.UTC(2026, 0, 31, 12);
 
 it('reads the times of --since as Docker does, without a zone as local time', async () => {
-  const read = async (text: string): Promise<number> => (await parseTime('--since', text, LOG_TIMES, NOON)).atMs - NOON;
+  const read = async (text: string): Promise<number> => (await parseTime('--since', text, 'start', NOON)).atMs - NOON;
   vi.stubEnv('TZ', 'Asia/Tokyo');
   const texts = ['1h30m', '-10s', '1769860800', '1769860800.5', '2026-01-31T12:00:00.25Z', '2026-01-31T13+01:00'];
   expect(await Promise.all(texts.map(read))).toEqual([-5_400_000, 10_000, 0, 500, 250, 0]);

@@ -146,12 +146,12 @@ it('shows the slots that are in use', () => {
   });
 });
 
-it('searches in order and in pages', () => {
+it('searches in order and in pages', async () => {
   const { state, submit } = queue();
   for (const id of ['a1', 'b1', 'a2', 'a3']) submit(id);
-  const ids = (query: object) => searchRuns(state, query, 5000).items.map((run) => run.id);
-  expect(ids({ id: 'a', limit: 2 })).toEqual(['a3', 'a2']);
-  expect(ids({ order: 'oldest', limit: 3, page: 2 })).toEqual(['a3']);
-  expect(ids({ since: '3s', until: '1970-01-01T00:00:03Z' })).toEqual(['a2', 'b1']);
-  expect(() => ids({ since: 'yesterday' })).toThrow('since: expected');
+  const ids = async (query: object) => (await searchRuns(state, query, 5000)).items.map((run) => run.id);
+  expect(await ids({ id: 'a', limit: 2 })).toEqual(['a3', 'a2']);
+  expect(await ids({ order: 'oldest', limit: 3, page: 2 })).toEqual(['a3']);
+  expect(await ids({ since: '3 seconds ago', until: '1970-01-01T00:00:03Z' })).toEqual(['a2', 'b1']);
+  await expect(ids({ since: '01/02/2027' })).rejects.toThrow('since 01/02/2027 is ambiguous');
 });

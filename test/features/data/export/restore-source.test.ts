@@ -13,8 +13,7 @@ import { readOrExplain } from '#features/data/export/restore-check.ts';
 import { type RestoreOptions, restoreExport } from '#features/data/export/restore-export.ts';
 import { throughElections } from '#features/data/export/restore-retry.ts';
 import { select } from '#features/data/export/restore-selection.ts';
-import { openLocation, openSnapshot, openSource, SNAPSHOT_TIMES } from '#features/data/export/source.ts';
-import { parseTime } from '#terminal/point-in-time.ts';
+import { openLocation, openSnapshot, openSource } from '#features/data/export/source.ts';
 import { featureRestores } from '#features/restores.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
@@ -292,15 +291,6 @@ describe('the source', () => {
     await expect(open('2026-05-26T08:00:00.000Z')).rejects.toThrow(name);
     expect(await open('2026-05-26')).toMatchObject({ at: MONDAY, warnings: [expect.stringContaining(name)] });
     expect(await open('2026-05-25')).toMatchObject({ at: MONDAY, warnings: [] });
-  });
-
-  it('takes an age, and reads a date as before', async () => {
-    const timeOf = async (text: string, nowMs: number) => (await parseTime('--at', text, SNAPSHOT_TIMES, nowMs)).atMs;
-    vi.stubEnv('TZ', 'Asia/Tokyo');
-    expect(await timeOf('2h ago', DAY)).toBe(DAY - 7_200_000);
-    expect(await timeOf('2026-05-25', 0)).toBe(Date.parse('2026-05-26T00:00Z') - 1);
-    expect(await timeOf('25 May 2026 08:00 GMT', 0)).toBe(MONDAY);
-    await expect(timeOf('soon', 0)).rejects.toThrow('--at soon: expected an age');
   });
 });
 

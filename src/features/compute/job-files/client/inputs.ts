@@ -75,7 +75,7 @@ export async function checkInputs(
   const details: FieldIssue[] = [];
   for (const { path, field, role } of paths)
     try {
-      const full = resolve(baseDir, expandHome(path, baseDir));
+      const full = resolve(baseDir, expandHome(path));
       const fail = (cause: unknown) => Promise.reject(unreadable(path, cause));
       const found: Stats = await stat(full).catch(fail);
       if (!found.isFile() && (role !== 'input' || !found.isDirectory()))

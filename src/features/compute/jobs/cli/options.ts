@@ -4,7 +4,7 @@ import type { Range } from '../model/stress.ts';
 
 // Parsers of option values.
 
-export const DECIMAL = /^(\d{1,9}(\.\d+)?|\.\d+)$/;
+const DECIMAL = /^(\d{1,9}(\.\d+)?|\.\d+)$/;
 
 /** Milliseconds. A bare number is seconds. */
 export function duration(text: string): number {

@@ -1,7 +1,6 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, extname, join } from 'node:path';
 import { type Command, Option } from 'commander';
-import { SEARCH_DATES } from '#model/dates.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { logWriter } from '#terminal/log-output.ts';
 import { note, print } from '#terminal/output.ts';
@@ -10,7 +9,6 @@ import { formatTable } from '#terminal/table.ts';
 import { buildReport, type Report, reportCsv } from '../model/report.ts';
 import { reportHtml, summaryTable } from '../model/report-html.ts';
 import type { SchedulerView } from '../schemas.ts';
-import { DECIMAL, duration } from './options.ts';
 import { fetchJobs } from './requests.ts';
 
 const RENDERERS = { csv: reportCsv, json: (report: Report) => `${JSON.stringify(report)}\n`, html: reportHtml };
@@ -26,10 +24,7 @@ export function reportCommand(parent: Command): void {
     .option('--prefix <text>', 'only jobs whose name starts with it')
     .option('--since <when>', `only jobs submitted since ${AGE_OR_DATE}`)
     .addHelpText('after', examples('task-org job report --since 1h', 'task-org job report --format csv'));
-  readsBounds(command, {
-    ...SEARCH_DATES,
-    ownForms: (text, nowMs) => (DECIMAL.test(text) ? nowMs - duration(text) : undefined),
-  });
+  readsBounds(command);
   clientAction(
     command,
     async (client, options: { output?: string; format?: Format; prefix?: string; since?: number }) => {

@@ -31,7 +31,7 @@ export async function readDocument(path: string, schema: TSchema): Promise<FileD
   );
 }
 
-const beside = (file: string, path: string): string => resolve(dirname(file), expandHome(path, dirname(file)));
+const beside = (file: string, path: string): string => resolve(dirname(file), expandHome(path));
 
 /** Replaces a path under `compose` or `chain` by that file's content. Paths are relative to the document. */
 export async function withIncludes({ value, file }: FileDocument): Promise<unknown> {

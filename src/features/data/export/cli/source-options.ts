@@ -17,7 +17,7 @@ export function addSourceOptions(command: Command): Command {
     .option('--key <key>', 'the recovery key itself; other users of this machine may see it')
     .option(
       '--at <time>',
-      "a snapshot's id, or the last one at or before an age (2h) or a time (2026-05-31T08:00Z); without a zone, a time is local and a date alone is the end of that day in UTC (default: the newest)",
+      "a snapshot's id, or the last one at or before an age (2h) or a time (2026-05-31T08:00Z); without a zone, a time is local and a date alone is the end of that day (default: the newest)",
     )
     .option('--cluster <id>', 'whose snapshots to use, if the location holds those of several clusters');
   return addConnectionOptions(command);

@@ -6,7 +6,8 @@ import { formatTime } from '#model/dates.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { note, printWarnings } from '#terminal/output.ts';
-import { parseTime, readPointInTime, RESTORE_TIMES } from '#terminal/point-in-time.ts';
+import { parseTime } from '#model/typed-time.ts';
+import { readPointInTime } from '#terminal/point-in-time.ts';
 import { askForChoice } from './choices.ts';
 import { optionsOf, untilRunning } from './outcome.ts';
 import { type Flags, invalid, type Names, type Subject, subjectOf } from './request.ts';
@@ -32,7 +33,7 @@ export async function withSnapshot(
   work: (source: Source) => Promise<void>,
 ): Promise<void> {
   const [target, id] = flags.backup?.split('@') ?? [];
-  const ofId = id === undefined ? undefined : await parseTime('--backup', id, RESTORE_TIMES, Date.now());
+  const ofId = id === undefined ? undefined : await parseTime('--backup', id, 'end', Date.now());
   const atMs = flags.at === undefined ? ofId?.atMs : await readPointInTime(flags.at);
   const location = target ?? (await locationOf(client, flags));
   if (atMs === undefined) {
