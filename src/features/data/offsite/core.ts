@@ -29,7 +29,7 @@ const exportHook: ApplyHook = {
 
 export const offsiteCore: FeatureCore = {
   records: [targets, pins, formerTargets],
-  afterApply: [exportHook],
+  afterApply: exportHook,
   commands: [
     addTarget,
     updateTarget,

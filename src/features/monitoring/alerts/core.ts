@@ -86,7 +86,7 @@ const exportHook: ApplyHook = {
 };
 
 export const alertsCore: FeatureCore = {
-  afterApply: [exportHook],
+  afterApply: exportHook,
   records: [webhooks, openAlerts],
   commands: [addWebhook, removeWebhook, recordDelivery],
 };
