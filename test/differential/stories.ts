@@ -1,5 +1,6 @@
 import { container } from './stories/container.ts';
 import { differences } from './stories/differences.ts';
+import { hooks } from './stories/hooks.ts';
 import { pull, upgrade } from './stories/images.ts';
 import { keys } from './stories/keys.ts';
 import { engine, lifecycle, order } from './stories/lifecycle.ts';
@@ -11,6 +12,7 @@ import { run } from './stories/run.ts';
 export const QUICK_STORIES = [run, container, names, socket];
 
 export const CLUSTER_STORIES = [
+  hooks,
   lifecycle,
   run,
   container,

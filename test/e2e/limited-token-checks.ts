@@ -55,6 +55,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       ...web({ image: 'shop-shared', environment: { KEY: 'k' }, networks: ['default', 'proxy'] }),
       db: { image: 'db', container_name: 'shop-alias' },
     };
+    await local().json('POST', '/v1/networks', { name: 'proxy' });
     await asAdmin('blog', blog, SHARED);
     await asAdmin('shop-db', { x: { image: 'db' } });
   });

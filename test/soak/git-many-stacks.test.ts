@@ -64,6 +64,7 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS))('a commit of 30 stac
     const id = push(1);
     const { url, command, flags } = home.server.https(home.lab.address(home.outside), 8443);
     await home.serve('https', command);
+    await home.must('network create front');
     await home.must(`git add home ${url} --monitor 2s --interval 5s`, '', ...flags);
     await expectDeployed(id);
   }, 900_000);

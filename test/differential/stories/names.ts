@@ -19,10 +19,18 @@ export const names: Story = {
           `echo listener >/tmp/index.html; httpd -h /tmp -p "$(nslookup -type=a listener | awk '/^Address: / { a = $2 } END { print a }'):80"; ${IDLE}`,
         ),
         gateway: service(IDLE, { networks: ['default', 'back'] }),
-        client: service(IDLE, { links: ['db:legacy'] }),
+        client: service(IDLE, {
+          links: ['db:legacy'],
+          external_links: ['the-database:old'],
+          mac_address: '02:00:00:00:00:07',
+        }),
         hidden: service(serve('hidden'), { networks: ['back'] }),
       },
       { networks: { back: {} } },
+    ),
+    'missing/compose.yaml': composeFile(
+      { app: service(IDLE, { networks: ['nosuch'] }) },
+      { networks: { nosuch: { external: true } } },
     ),
     'neighbour/compose.yaml': composeFile({
       db: service(serve('theirs')),
@@ -51,6 +59,21 @@ export const names: Story = {
       prints: 'ours ours ours',
     },
     {
+      name: "a link's alias resolves only for the service that has the link",
+      script: `inside client '${get('old')}'; inside gateway '${get('legacy')} || echo unknown'`,
+      prints: 'ours\nunknown',
+    },
+    {
+      name: 'mac_address is on the interface',
+      script: `inside client 'cat /sys/class/net/eth0/address'`,
+      prints: '02:00:00:00:00:07',
+    },
+    {
+      name: 'a missing external network fails up',
+      script: 'cd missing; fails compose up -d; compose ps -a -q',
+      prints: 'failed',
+    },
+    {
       name: 'only services that share a network reach each other',
       script: `soon hidden inside gateway '${get('hidden')}'; inside client '${get('hidden')} || echo unreachable'`,
       prints: 'hidden\nunreachable',
@@ -74,14 +97,14 @@ export const ports: Story = {
   alone: true,
   files: {
     'compose.yaml': composeFile({
-      dns: service(serve('dns'), { ports: ['53:80/tcp', '53:53/udp'] }),
+      dns: service(serve('dns'), { ports: ['53:80/tcp', '53:53/udp', '5353:5353/udp'] }),
       client: service(IDLE),
     }),
     'taken/compose.yaml': composeFile({ web: service(serve('web'), { ports: ['$ADDRESS:8102:80'] }) }),
   },
   behaviours: [
     {
-      name: 'port 53 can be published, and names still resolve',
+      name: 'ports 53 and 5353 can be published, and names still resolve',
       script: `quiet up --wait; soon dns fetch 53; soon dns inside client '${get('dns')}'; quiet down`,
       prints: 'dns\ndns',
     },

@@ -158,23 +158,21 @@ it('deletes volumes without backups for good, once that is confirmed', async () 
   expect(existsSync(file)).toBe(false);
 });
 
-it('warns of an external network until it is created or a task names it', async () => {
+it('refuses an external network until it is created', async () => {
   const text = (network: string) =>
     `name: edge\nservices: {a: {image: a, scale: 0, networks: [n]}}\nnetworks: {n: {external: true, name: ${network}}}`;
   const up = (network: string, ...flags: string[]) =>
     cluster.cli(1, ['compose', '-f', '-', 'up', '-d', ...flags], text(network));
-  const warnings = async (network: string) => {
-    const pasted = await client.json<DeployView>('POST', '/v1/stacks', { compose: text(network), dryRun: true });
-    return [(await up(network, '--dry-run')).stderr, pasted.warnings.join()].map((all) => all.includes('not exist'));
-  };
-  expect(await warnings('front')).toEqual([true, true]);
-  await client.json('POST', '/v1/networks', { name: 'front' });
-  expect(await warnings('front')).toEqual([false, false]);
-  expect(await up('back')).toMatchObject({
-    code: 0,
-    stderr: expect.stringMatching(/:3: networks.n.external: the network back does not exist.*network create back/),
+  const paste = (network: string) =>
+    client.json<DeployView>('POST', '/v1/stacks', { compose: text(network), dryRun: true });
+  expect(await up('front')).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/:3: networks.n.external: the network front does not exist.*network create front/s),
   });
-  expect(await warnings('back')).toEqual([false, false]);
+  await expect(paste('front')).rejects.toMatchObject({ code: 'refused' });
+  await client.json('POST', '/v1/networks', { name: 'front' });
+  expect((await paste('front')).steps).toHaveLength(1);
+  expect(await up('front')).toMatchObject({ code: 0 });
 });
 
 it.skipIf(lacks('linux'))('updates one line per service on a terminal, and prints each change to a pipe', async () => {

@@ -6,7 +6,7 @@ import type { ComposeText, StackValue } from './schemas.ts';
 import { remainingTasks } from './translate/groups.ts';
 import { pathsToImport } from './translate/mount-kinds.ts';
 import { isProjectFile } from './translate/mounts.ts';
-import { warnAboutMissingNetworks } from './translate/name-warnings.ts';
+import { refuseMissingNetworks } from './translate/docker-networks.ts';
 import { networksToSettle, settleNetwork } from './translate/network-kinds.ts';
 import { setProjectReplication } from './translate/replication.ts';
 import { type StackDraft, serviceMounts, translateProject } from './translate/stack.ts';
@@ -68,7 +68,7 @@ export function textStack<P extends MountPlan>(
   readBytes: (path: string) => Uint8Array | string | undefined,
 ): TextStack & { readonly plan: P } {
   const { diagnostics } = project;
-  warnAboutMissingNetworks(project, (network) => networkOf(network)?.exists ?? true);
+  refuseMissingNetworks(project, (network) => networkOf(network)?.exists ?? true);
   for (const network of networksToSettle(project)) settleNetwork(project, network, networkOf(network.name ?? ''));
   const plan = planned();
   const draft = translateProject(project, plan);

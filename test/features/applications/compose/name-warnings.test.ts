@@ -5,9 +5,6 @@ import { load } from './project.ts';
 it.each<[Record<string, object>, string[]]>([
   [{ a: { scale: 2 }, b: {} }, ['tasks.a to the replicas']],
   [{ a: { deploy: { replicas: 2, endpoint_mode: 'vip' } }, b: {} }, []],
-  [{ a: { links: ['x:db'] }, b: { links: ['x:db'] }, x: {} }, []],
-  [{ a: { links: ['x:db'] }, x: {}, db: {} }, ['db leads to both x and db']],
-  [{ a: { links: ['x:db'] }, b: { links: ['y:db'] }, x: {}, y: {} }, ['both x and y', 'both y and x']],
 ])('warns about the names of %j', (fields, expected) => {
   const services = Object.fromEntries(Object.entries(fields).map(([name, more]) => [name, { image: 'a', ...more }]));
   const project = load(JSON.stringify({ services }));

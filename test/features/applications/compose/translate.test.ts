@@ -59,7 +59,6 @@ it('puts loopback ports on every machine if the project or the service asks', ()
 it.each([
   'ports: ["192.168.1.5:80:80"]',
   'networks: {default: {ipv6_address: "fd00::1"}}',
-  'post_start: [{command: a}]',
   'stop_grace_period: 30m',
   'healthcheck: {test: ok, interval: 24h}',
   'healthcheck: {test: ok, timeout: 48h}',

@@ -146,7 +146,6 @@ describe('deploying', () => {
 
   it.each<[string, object, ClusterNetwork[], boolean, string | undefined, string[]]>([
     ['only Docker has the network', {}, [], true, 'here', []],
-    ['nobody has it', {}, [], false, undefined, ['does not exist']],
     ['it is not external', { external: false }, [], true, undefined, []],
     ['the cluster has its own', {}, tasks({}), true, undefined, [OTHER]],
     ['another stack has joined it', {}, tasks({ x: 'there' }), false, 'there', []],
@@ -159,6 +158,11 @@ describe('deploying', () => {
     resolveExternalNetworks(loaded, known, { machine: 'here', networks: isInDocker ? ['front'] : [] });
     expect(translateProject(loaded).tasks[0]?.spec.networks).toEqual([{ name: 'front', aliases: ['web'], dockerOn }]);
     expect([...loaded.diagnostics.warnings]).toEqual(warnings.map((text) => expect.stringContaining(text)));
+  });
+
+  it('refuses a network that nobody has', () => {
+    const resolve = () => resolveExternalNetworks(project({}), [], { machine: 'here', networks: [] });
+    expect(errorsOf(resolve)).toContain('the network front does not exist');
   });
 
   it('refuses what is not the name of a machine, and warns of an unknown one', () => {

@@ -196,7 +196,8 @@ const attachment = struct({
   gw_priority: number,
 });
 
-const hooks = list(struct({ command, user: text, privileged: flag, working_dir: text, environment }));
+const HOOK = { command, user: text, privileged: flag, working_dir: text, environment };
+const hooks = list(struct(HOOK, 'command'));
 
 /** Task document fields that Compose has no key for. The task document's own schema checks their values. */
 const nestedSettings = struct({
@@ -245,6 +246,7 @@ const service = struct({
   pid: (value, at) => text(value ?? '', at),
   ports: (value, at) => list(portRange)(value, at).flat(),
   post_start: hooks,
+  pre_start: list(struct({ ...HOOK, image: text, per_replica: flag })),
   pre_stop: hooks,
   secrets: fileReferences,
   stop_grace_period: duration,
@@ -319,7 +321,6 @@ const service = struct({
   credential_spec: anything,
   develop: anything,
   models: anything,
-  pre_start: anything,
   provider: anything,
 });
 export type Service = ReturnType<typeof service>;
@@ -369,6 +370,7 @@ export const composeFile = struct({
     }),
   ),
   volumes: resources(volume),
+  jobs: anything,
   secrets: resources(struct({ ...RESOURCE, file: path, environment: text, template_driver: text })),
   configs: resources(struct({ ...RESOURCE, file: path, environment: text, template_driver: text, content: text })),
   models: anything,

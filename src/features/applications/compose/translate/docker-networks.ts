@@ -1,6 +1,6 @@
+import { TaskOrgError } from '#model/errors.ts';
 import type { DockerNetworksView } from '#features/network/service-network/schemas.ts';
 import type { Project } from '../loader/load-project.ts';
-import { warnAboutMissingNetworks } from './name-warnings.ts';
 import { taskNameOf } from './names.ts';
 
 export interface ClusterNetwork {
@@ -41,5 +41,20 @@ export function resolveExternalNetworks(
         `Docker's network ${name} on ${local} is not the cluster's network of that name; to join it, give the network x-task-org: {dockerOn: ${local}}, or false to hide this warning`,
       );
   }
-  warnAboutMissingNetworks(project, (name) => docker?.lan?.includes(name) || cluster.some((one) => one.name === name));
+  refuseMissingNetworks(project, (name) => docker?.lan?.includes(name) || cluster.some((one) => one.name === name));
+}
+
+/** As in Docker. It is no mistake in the files, so a commit is tried again once another stack has created the network. */
+export function refuseMissingNetworks({ model, diagnostics }: Project, exists: (name: string) => boolean): void {
+  for (const [key, network] of Object.entries(model.networks ?? {})) {
+    const { external, name = key } = network;
+    if (external && !exists(name) && !network['x-task-org']?.dockerOn)
+      throw new TaskOrgError(
+        'refused',
+        `${diagnostics.locate(network, 'external')()}: the network ${name} does not exist`,
+        {
+          hint: `check the name with task-org network ls, or run task-org network create ${name}`,
+        },
+      );
+  }
 }

@@ -3,19 +3,16 @@ import { bindingAt, canAnswerOnEveryMachine } from '#model/task-network.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { warnAboutNames } from './name-warnings.ts';
+import { taskNameOf } from './names.ts';
 import { attachmentKind, isLanNetwork } from './network-kinds.ts';
 import { defaultAddresses } from './network-options.ts';
 
 const MAX_EXPOSE_ENTRIES = 64;
 
-export function networkFields(
-  project: Project,
-  name: string,
-  service: Service,
-): { networks?: unknown[]; ports?: unknown[]; expose?: string[]; address?: string | undefined } {
+export function networkFields(project: Project, name: string, service: Service): Record<string, unknown> {
   const { diagnostics, model } = project;
   warnAboutNames(project, name, service);
-  const aliases = [name, service.container_name, service.hostname, ...linkAliases(project, name)].filter(Boolean);
+  const aliases = [name, service.container_name, service.hostname].filter(Boolean);
   const networks = Object.entries(service.networks ?? {}).map(([key, attachment]) => {
     const network = model.networks?.[key] ?? {};
     // A relay would take an address of the LAN that nobody has set aside for it.
@@ -57,6 +54,8 @@ export function networkFields(
     address,
     ports: publishes ? portsOf(project, name, service) : [],
     expose: exposeOf(project, service),
+    links: linksOf(project, service),
+    macAddress: macAddressOf(project, service),
   };
 }
 
@@ -71,10 +70,30 @@ function exposeOf({ diagnostics }: Project, service: Service): string[] {
   return valid;
 }
 
-const linkAliases = ({ allServices }: Project, name: string): string[] =>
-  [...allServices.values()]
-    .flatMap(({ links = [] }) => links)
-    .flatMap((link) => (link.startsWith(`${name}:`) ? link.slice(name.length + 1) : []));
+/** As `NAME:ALIAS`. A link without an alias adds no name, except on Docker's default bridge, where services have none. */
+function linksOf(project: Project, { links = [], external_links = [], network_mode }: Service): string[] {
+  const ofServices = links.flatMap((link) => {
+    const [service = '', alias = service] = link.split(':');
+    return alias === service && !network_mode ? [] : `${taskNameOf(project.name, service)}:${alias}`;
+  });
+  return [...ofServices, ...external_links.filter((link) => link.includes(':'))];
+}
+
+/** The address of its only interface. In the LAN, a service has the MAC address of its machine. */
+function macAddressOf({ model, diagnostics }: Project, service: Service): string | undefined {
+  const attachments = Object.entries(service.networks ?? {});
+  const own = attachments.filter(([key]) => !isLanNetwork(model.networks?.[key] ?? {}));
+  const inNetworks = own.map(([, attachment]) => attachment?.mac_address);
+  const isOnlyOnLan = own.length === 0 && attachments.length > 0;
+  const written = [isOnlyOnLan ? undefined : service.mac_address, ...inNetworks];
+  const [address, ...more] = new Set(written.flatMap((one) => one?.toLowerCase().replaceAll('-', ':') || []));
+  if (more.length > 0)
+    diagnostics.error(
+      diagnostics.locate(service, 'networks'),
+      `a container has one interface for all its networks; remove the mac_address ${more.join(', ')}`,
+    );
+  return address;
+}
 
 function portsOf(project: Project, name: string, service: Service): unknown[] {
   const { diagnostics, model } = project;

@@ -4,6 +4,7 @@ import { isRecord } from '#model/schema-check.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { seccompFile } from '../loader/seccomp.ts';
+import { environmentOf, hookFields } from './hooks.ts';
 import { imageOf, taskNameOf } from './names.ts';
 import { networkFields } from './network.ts';
 import { resourceFields } from './resources.ts';
@@ -86,7 +87,7 @@ export function serviceFields(project: Project, name: string, service: Service):
     // For the engine, one empty word clears the image's entrypoint.
     command: entrypoint?.length === 0 ? [''] : (entrypoint ?? undefined),
     args: service.command ?? undefined,
-    env: Object.fromEntries(Object.entries(service.environment ?? {}).filter(([, value]) => value !== null)),
+    env: environmentOf(service),
     workdir: service.working_dir,
     labels: { ...deploy?.labels, ...service.labels },
     stopGrace: atMost(project, service, 'stop_grace_period', '10m'),
@@ -101,6 +102,7 @@ export function serviceFields(project: Project, name: string, service: Service):
     dependsOn: dependenciesOf(project, service),
     secrets: fileReferences(project, service, 'secrets'),
     configs: fileReferences(project, service, 'configs'),
+    ...hookFields(service),
     ...placementFields(project, service),
     ...resourceFields(service),
     ...networkFields(project, name, service),

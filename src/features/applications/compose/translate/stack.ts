@@ -40,6 +40,8 @@ const ORIGINS: Readonly<Record<string, readonly string[]>> = {
   deviceRequests: ['gpus', 'deploy'],
   env: ['environment'],
   healthCheck: ['healthcheck'],
+  links: ['links', 'external_links'],
+  macAddress: ['mac_address', 'networks'],
   memory: ['mem_limit', 'deploy'],
   replicas: ['scale', 'deploy'],
   runsWith: ['network_mode'],

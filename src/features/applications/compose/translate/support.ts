@@ -38,6 +38,8 @@ const PULL_POLICY: Rule = (value) =>
     ? undefined
     : { level: 'error', message: 'expected always, never, missing, build, daily, weekly, or every_12h' };
 const LINUX_ISOLATION = refuse('exists only on Windows; remove it', 'default');
+const ONLY_IPV4 = warn('is ignored: containers have only IPv4 addresses');
+const ONE_INTERFACE = 'a container has one interface, eth0, for all its networks';
 
 const SERVICE: Rule = {
   ...works(SAME_MEANING.join(' ')),
@@ -65,7 +67,18 @@ const SERVICE: Rule = {
     restart_policy: works('condition delay max_attempts'),
   },
   networks: {
-    '*': { aliases: true, ipv4_address: true, ipv6_address: warn('is ignored: containers have only IPv4 addresses') },
+    '*': {
+      ...works('aliases gw_priority ipv4_address mac_address priority'),
+      ipv6_address: ONLY_IPV4,
+      interface_name: refuse(`is not supported: ${ONE_INTERFACE}`, 'eth0'),
+      driver_opts: refuse(`is not supported: ${ONE_INTERFACE}; set its parameters under sysctls`),
+      link_local_ips: refuse('is not supported: such addresses cannot cross machines; use ipv4_address'),
+    },
+  },
+  ...works('develop external_links mac_address post_start pre_stop'),
+  pre_start: {
+    ...works('command environment image privileged user working_dir'),
+    per_replica: refuse('is not supported, nor by Docker Compose: the steps run once for the service'),
   },
   ports: true,
   pull_policy: PULL_POLICY,
@@ -81,8 +94,10 @@ const SERVICE: Rule = {
   pid: JOINABLE,
   userns_mode: NAMESPACE,
   uts: NAMESPACE,
-  provider: refuse('is not supported: a service must be a container'),
-  models: refuse('is not supported; run the model server as a service'),
+  provider: refuse('is not supported: its plugin would run on one machine, outside the cluster; use a container'),
+  models: refuse(
+    "is not supported: Docker's model runner serves only its own machine; run the model server as a service",
+  ),
   use_api_socket: refuse('is not supported; mount /var/run/docker.sock instead'),
 };
 
@@ -94,16 +109,29 @@ const VALUE = {
   template_driver: NO_DRIVER,
 };
 const NO_GATEWAY = 'is not supported; to close the network, remove it and use internal: true';
+const NO_NETWORK_DRIVER = 'is not supported: every network spans the cluster; remove it, or use network_mode: host or none';
+const NO_LAN_ISOLATION = 'is not supported: services with an address of the LAN reach each other; remove it';
+const NO_SOURCE_ADDRESS =
+  'is not supported: that address belongs to one machine; use an ipv4_address in a macvlan network';
 const STORAGE =
   'is not supported: the cluster stores volumes itself; for a share, use driver_opts of the local driver, or mount it on the machines and bind its path';
 const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
   networks: {
-    ...works('name external attachable enable_ipv4 internal ipam'),
-    driver: warn('is ignored: every network spans the cluster', 'bridge', 'overlay', 'macvlan', 'ipvlan'),
+    ...works('name external attachable internal ipam labels'),
+    enable_ipv4: refuse('cannot be false: containers have only IPv4 addresses', true),
+    enable_ipv6: ONLY_IPV4,
+    driver: refuse(NO_NETWORK_DRIVER, 'bridge', 'overlay', 'macvlan', 'ipvlan'),
     driver_opts: {
       ...works(`parent ${HOST_BINDING_OPTION} ${ICC_OPTION} ${MASQUERADE_OPTION}`),
       'com.docker.network.bridge.gateway_mode_ipv4': refuse(NO_GATEWAY, 'nat', 'nat-unprotected'),
       'com.docker.network.bridge.inhibit_ipv4': refuse(NO_GATEWAY, 'false'),
+      macvlan_mode: refuse(NO_LAN_ISOLATION, 'bridge', 'passthru'),
+      ipvlan_flag: refuse(NO_LAN_ISOLATION, 'bridge'),
+      'com.docker.network.bridge.name': warn(
+        'is ignored, so firewall rules for that interface do not apply: all networks share one bridge',
+      ),
+      'com.docker.network.driver.mtu': warn('is ignored: the MTU follows from the paths between the machines'),
+      'com.docker.network.host_ipv4': refuse(NO_SOURCE_ADDRESS),
     },
   },
   volumes: {
@@ -115,7 +143,11 @@ const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
   configs: VALUE,
 };
 
+const NO_JOBS =
+  'is not supported, nor by Docker Compose 5.5; make each job a service with a profile and use compose run, or see task-org job for schedules';
+
 export function checkSupport({ model, services, diagnostics }: Project): void {
+  if (!isUnset(model.jobs)) diagnostics.error(diagnostics.locate(model, 'jobs'), NO_JOBS);
   for (const service of services.values()) checkKeys(service, SERVICE, diagnostics);
   for (const kind of RESOURCE_KINDS) checkKeys(Object.values(model[kind] ?? {}), RESOURCES[kind], diagnostics);
 }
@@ -124,7 +156,7 @@ function checkKeys(value: unknown, rules: Rule, diagnostics: Diagnostics): void 
   if (typeof rules !== 'object') return;
   for (const parent of [value].flat().filter(isRecord))
     for (const [key, item] of Object.entries(parent)) {
-      if (key.startsWith('x-') || (isUnset(item) && key !== 'create_host_path')) continue;
+      if (key.startsWith('x-') || (isUnset(item) && key !== 'create_host_path' && key !== 'enable_ipv4')) continue;
       const rule = rules['*'] ?? rules[key] ?? warn(IGNORED);
       const issue = typeof rule === 'function' ? rule(item) : undefined;
       if (issue) diagnostics[issue.level](diagnostics.locate(parent, key), issue.message);
