@@ -12,6 +12,7 @@ import { deliverMounts, expectUnused } from '#features/data/project-volumes/clie
 import { keepOwnFiles } from '../docker/container-files.ts';
 import { engine, remember, retireContainers } from '../docker/containers.ts';
 import { isRunning, isServiceOf, listContainers } from '../docker/inventory.ts';
+import { runPreStop } from '../docker/pre-stop.ts';
 import { adoptedDir } from '../moves/directory.ts';
 import type { AdoptMove, DockerContainer } from '../moves/journal.ts';
 import { type AdoptionResult, settleAdoption } from '../moves/settle-adoption.ts';
@@ -60,7 +61,13 @@ export async function moveIn(
   let failure: unknown;
   try {
     say("stopping Docker's containers");
-    await retireContainers(waves.toReversed());
+    await retireContainers(waves.toReversed(), async (id) => {
+      const service = plan.containers.find(({ container }) => container.Id === id)?.service;
+      const spec = plan.prepared.draft.tasks.find(
+        (task) => service !== undefined && task.spec.service === service,
+      )?.spec;
+      if (spec?.preStop !== undefined) await runPreStop(id, spec, signal);
+    });
     await recordOriginals(peer.dataDir, plan, attempt);
     const prepared = await lastCopy(client, plan, data);
     signal.throwIfAborted();

@@ -44,11 +44,19 @@ async function setRestartPolicy(id: string, policy: Docker.HostRestartPolicy): P
 }
 
 /** Stops the containers wave by wave. Their restart policies are removed first, so that no container returns after a reboot. */
-export async function retireContainers(waves: readonly (readonly DockerContainer[])[]): Promise<void> {
+export async function retireContainers(
+  waves: readonly (readonly DockerContainer[])[],
+  beforeStop?: (id: string) => Promise<void>,
+): Promise<void> {
   for (const { id, restart } of waves.flat()) if (restart.Name !== 'no') await setRestartPolicy(id, { Name: 'no' });
   for (const wave of waves) {
     // All stops must have ended before a caller starts the containers again.
-    const results = await Promise.allSettled(wave.map(({ id }) => engine(STOP_TIMEOUT_MS).getContainer(id).stop()));
+    const results = await Promise.allSettled(
+      wave.map(async ({ id, wasRunning }) => {
+        if (wasRunning) await beforeStop?.(id);
+        await engine(STOP_TIMEOUT_MS).getContainer(id).stop();
+      }),
+    );
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 }

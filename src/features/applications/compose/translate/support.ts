@@ -109,7 +109,8 @@ const VALUE = {
   template_driver: NO_DRIVER,
 };
 const NO_GATEWAY = 'is not supported; to close the network, remove it and use internal: true';
-const NO_NETWORK_DRIVER = 'is not supported: every network spans the cluster; remove it, or use network_mode: host or none';
+const NO_NETWORK_DRIVER =
+  'is not supported: every network spans the cluster; remove it, or use network_mode: host or none';
 const NO_LAN_ISOLATION = 'is not supported: services with an address of the LAN reach each other; remove it';
 const NO_SOURCE_ADDRESS =
   'is not supported: that address belongs to one machine; use an ipv4_address in a macvlan network';
