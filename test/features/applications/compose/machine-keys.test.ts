@@ -84,8 +84,8 @@ describe('a volume of the local driver', () => {
     expect(groups).toMatchObject({ a: expect.any(String), b: groups.a, apart: undefined });
   });
 
-  it('keeps the replicas of its only user on one machine', () => {
-    const text = `${web('scale: 2', 'volumes: ["data:/data"]')}\nvolumes: {data: {driver_opts: ${JSON.stringify(TMPFS)}}}`;
+  it('gives its only user a group, which replicas and one-off commands join', () => {
+    const text = `${web('volumes: ["data:/data"]')}\nvolumes: {data: {driver_opts: ${JSON.stringify(TMPFS)}}}`;
     expect(specsOf(text).find(({ service }) => service === 'web')?.group).toEqual(expect.any(String));
   });
 

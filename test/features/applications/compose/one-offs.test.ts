@@ -291,7 +291,6 @@ describe('up', () => {
     ]).toEqual(['nothing', 'always', 'nothing', 'weekly', 'fail', 'build', 'build']);
     expect(['daily', 'every_1h30m', 'always'].map(refreshIntervalMs)).toEqual([86_400_000, 5_400_000, undefined]);
     const misspelt = load(web('pull_policy: often'));
-    translateProject(misspelt);
-    expect([...misspelt.diagnostics.warnings].join()).toContain('is ignored; expected always, never');
+    expect(errorsOf(() => translateProject(misspelt))).toContain('pull_policy: expected always, never');
   });
 });

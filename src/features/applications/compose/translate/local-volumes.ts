@@ -37,11 +37,16 @@ function localVolumesOf(project: Project, { volumes = [], volumes_from = [] }: S
   return [...volumes.flatMap((mount) => (isLocalVolume(project, mount) ? (mount.source ?? []) : [])), ...borrowed];
 }
 
-/** The services that use a local volume of this one, including itself. Empty if it has none. */
-export function localVolumeUsers(project: Project, service: Service): string[] {
-  const own = service.deploy?.mode === 'global' ? [] : localVolumesOf(project, service);
-  if (own.length === 0) return [];
-  return [...project.services].flatMap(([name, other]) =>
-    other.deploy?.mode !== 'global' && localVolumesOf(project, other).some((key) => own.includes(key)) ? name : [],
+/**
+ * The group that keeps the service's replicas and one-off commands with its local volumes, and the other services that use one of
+ * those. A global service has its own on each machine.
+ */
+export function localVolumeGroup(project: Project, service: Service): { name: string | undefined; users: string[] } {
+  const keysOf = (one: Service): string[] => (one.deploy?.mode === 'global' ? [] : localVolumesOf(project, one));
+  const own = keysOf(service).sort();
+  if (own.length === 0) return { name: undefined, users: [] };
+  const users = [...project.services].flatMap(([name, other]) =>
+    other !== service && keysOf(other).some((key) => own.includes(key)) ? name : [],
   );
+  return { name: own[0], users };
 }

@@ -7,7 +7,7 @@ import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';
 import { groupNameOf } from './groups.ts';
-import { localVolumeUsers } from './local-volumes.ts';
+import { localVolumeGroup } from './local-volumes.ts';
 import { checkKindsFit } from './mount-kinds.ts';
 import { sortMounts, withTiedReaders } from './mounts.ts';
 import { taskNameOf } from './names.ts';
@@ -69,13 +69,8 @@ function companionsOf(
   service: Service,
 ): Pick<ServiceMounts, 'group' | 'runsWith' | 'isJoined'> {
   const { runsWith, isJoined } = joinedServices(project, name, service);
-  const users = localVolumeUsers(project, service);
-  const ownGroup = users.length > 0 && replicasOf(service) > 1 ? name : undefined;
-  return {
-    group: groupNameOf(project, service) ?? ownGroup,
-    runsWith: [...runsWith, ...users.filter((user) => user !== name)],
-    isJoined,
-  };
+  const local = localVolumeGroup(project, service);
+  return { group: groupNameOf(project, service) ?? local.name, runsWith: [...runsWith, ...local.users], isJoined };
 }
 
 /** The input of `planMounts`. Throws invalid_input for keys that cannot work here. */
