@@ -93,6 +93,7 @@ describe('drift', () => {
     ['entrypoint: []', containerWith({ Entrypoint: [] }), []],
     ['ports: ["8000-8005:80"]', containerWith({}, ports('8000-8005')), []],
     ['ports: [80]', containerWith({}, ports('')), []],
+    ['ports: ["8002:80"]', containerWith({}, ports('8000-8005')), []],
     ['environment: [UNSET]', containerWith({ Env: ['UNSET', 'PATH=/bin'] }), []],
     ['', containerWith({ Image: 'a:2' }), ['the files name the image a, but the container was created from a:2']],
     [

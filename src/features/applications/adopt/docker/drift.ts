@@ -78,11 +78,14 @@ function portDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo): stri
   const wanted = new Set(
     spec.ports.map((port) => text(port.inherited ? '' : port.hostIp, port.host, `${port.container}/${port.protocol}`)),
   );
-  // A task takes the first port of a range of host ports.
   const actual = new Set(
-    portBindings(container.HostConfig.PortBindings).map(({ address, host, target }) =>
-      text(address, Number.parseInt(host, 10), target),
-    ),
+    portBindings(container.HostConfig.PortBindings).flatMap(({ address, host, target }) => {
+      // A range stands for whichever of its ports the task has.
+      const [first = 0, last = first] = host.split('-').map(Number);
+      const inRange = spec.ports.filter((port) => port.host >= first && port.host <= last);
+      const matching = inRange.map((port) => text(address, port.host, target)).filter((one) => wanted.has(one));
+      return matching.length > 0 ? matching : text(address, first, target);
+    }),
   );
   const only = (ours: Set<string>, theirs: Set<string>): string[] => [...ours].filter((port) => !theirs.has(port));
   return [

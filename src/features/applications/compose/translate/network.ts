@@ -6,6 +6,7 @@ import { warnAboutNames } from './name-warnings.ts';
 import { taskNameOf } from './names.ts';
 import { attachmentKind, isLanNetwork } from './network-kinds.ts';
 import { defaultAddresses } from './network-options.ts';
+import { publishedPortsOf } from './port-ranges.ts';
 
 const MAX_EXPOSE_ENTRIES = 64;
 
@@ -104,11 +105,9 @@ function portsOf(project: Project, name: string, service: Service): unknown[] {
   // The owner asks for a floating address so that the LAN reaches the ports.
   const defaults = service['x-task-org']?.address === undefined ? defaultAddresses(project, name, service) : [];
   const ports = new Map<string, Record<string, unknown>>();
-  for (const port of service.ports ?? []) {
-    const { target: container, protocol, published = '', host_ip: written, mode } = port;
+  for (const { port, host } of publishedPortsOf(project, service)) {
+    const { target: container, protocol, host_ip: written, mode } = port;
     const warn = (message: string): void => diagnostics.warn(diagnostics.locate(port), message);
-    const [host = 0, rangeEnd] = published.split('-').map(Number);
-    if (rangeEnd !== undefined) warn(`only port ${host} of the range is published`);
     const inherited = !written && defaults.length === 1;
     for (const address of written ? [written] : defaults.length > 0 ? defaults : [undefined]) {
       const { hostIp, family } = address === undefined ? {} : bindingAt(address);
