@@ -157,7 +157,7 @@ describe('each kind of data location', () => {
     c.run(choose('t', 0, 1));
     expect(status([c.taskView('t')])).toMatchObject({
       data: { atRisk: 0 },
-      problems: [{ next: 'task-org volume branches t' }],
+      problems: [{ next: 'task-org volume branches t', isAdvice: true }],
     });
   });
 });

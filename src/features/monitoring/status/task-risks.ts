@@ -56,7 +56,7 @@ export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: Ta
 
 /**
  * The most urgent risk, if there is any. Given the number of `machines` that can hold data, it skips what is no fault:
- * copies for which the cluster is too small, and a routine backup that takes long.
+ * copies for which the cluster is too small, a routine backup that takes long, and branches, which the owner may want to keep.
  */
 export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY): DataRisk | undefined {
   const { data, unprotected = [] } = task;
@@ -164,7 +164,8 @@ export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY):
           isReplicated ? 'its first backup is not complete yet' : 'no other machine has a backup yet',
           `backup ls ${name}`,
         );
-  const skipsRoutine = Number.isFinite(machines) && !data.overdue;
+  const wantsFaults = Number.isFinite(machines);
+  const skipsRoutine = wantsFaults && !data.overdue;
   if (progress && progress.totalBytes - progress.doneBytes >= LONG_BACKUP_BYTES && !skipsRoutine)
     return ofBackup(`BACKUP ${percent}%`, `a long backup is running: ${done}`, `backup ls ${name}`);
   if (data.overdue) {
@@ -185,7 +186,7 @@ export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY):
     const otherwise = `to fail over from backups instead: task-org volume convert ${name} --to none`;
     return risk('NOT REPLICATED', problem, `${next(name)}; ${otherwise}`, true);
   }
-  if (data.branches > 0)
+  if (data.branches > 0 && !wantsFaults)
     return risk(
       'WRITES SET ASIDE',
       'other data is kept as a branch until you discard it',
