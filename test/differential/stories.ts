@@ -1,3 +1,4 @@
+import { scripts, selection } from './stories/commands.ts';
 import { container } from './stories/container.ts';
 import { differences } from './stories/differences.ts';
 import { hooks } from './stories/hooks.ts';
@@ -26,4 +27,4 @@ export const CLUSTER_STORIES = [
 ];
 
 /** These look at the machine on which the commands run. */
-export const ONE_MACHINE_STORIES = [pull, ports, engine];
+export const ONE_MACHINE_STORIES = [scripts, pull, ports, engine];
