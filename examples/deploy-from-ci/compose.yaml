@@ -3,6 +3,7 @@ name: shop
 services:
   web:
     build: .
+    restart: unless-stopped
     ports: ["8080:80"]
     healthcheck:
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1/"]

@@ -9,6 +9,7 @@ import {
   composeCore,
   deletedHoldersCore,
   oneOffCore,
+  oneShotCore,
   stackSecretsCore,
 } from './applications/compose/core.ts';
 import { containerFilesCore } from './data/container-files/core.ts';
@@ -57,6 +58,7 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   strategiesCore,
   replicationCore,
   oneOffCore,
+  oneShotCore,
   imagesCore,
   bindImportsCore,
   jobFilesCore,

@@ -1,12 +1,16 @@
 import type { ReplicaFact } from './facts.ts';
 import type { TaskSpec } from './task-spec.ts';
+import { isService } from './task-stack.ts';
 
 // A Compose file is written for Docker, which never stops an unhealthy container. Its check may therefore give up long before a
 // migration or a recovery has ended, and stopping the replica then could leave its data half converted.
 
-/** Whether a replica that is unhealthy is left running until a check has passed once since its start. */
-export const outlastsFirstCheck = ({ stack, service }: TaskSpec): boolean =>
-  stack !== undefined && service !== undefined;
+/** Whether a replica that is unhealthy is left running at least until a check has passed once since its start. */
+export const outlastsFirstCheck = (spec: TaskSpec): boolean => isService(spec) || spec.onUnhealthy === 'keep';
+
+/** Whether a replica that has turned unhealthy is stopped. `hasPassed`: a check has passed since its start. */
+export const stopsWhenUnhealthy = (spec: TaskSpec, hasPassed: boolean): boolean =>
+  !outlastsFirstCheck(spec) || (hasPassed && spec.onUnhealthy === 'stop');
 
 /** Any other unhealthy replica is being stopped. */
 export const isLeftUnhealthy = (replica: { state: string; health: string } | undefined): boolean =>

@@ -294,6 +294,8 @@ const StoredTask = Type.Object({
   update: Type.Optional(UpdateStatusSchema),
   /** The document was changed after it was accepted, without a new version, so replicas keep running. */
   amended: Type.Optional(Type.Literal(true)),
+  /** A service that was started again after this definition of it had completed. Since version 15. */
+  hasCompleted: Type.Optional(Type.Literal(true)),
   /** Adopted from the image's VOLUME paths, as reported by a machine that ran it. Absent: none. */
   imageVolumes: Type.Optional(TaskSpec.properties.volumes),
   /** The CPU time that a replica used until it was ready, as last measured. Absent: little, or unknown. Since version 12. */

@@ -2,7 +2,14 @@ import { type Static, Type } from 'typebox';
 import { CLOSED, Closed } from './closed.ts';
 import { Duration, OneOf, Size, Text, Whole, Words } from './document-fields.ts';
 import { LIMITS } from './limits.ts';
-import { BACKED_UP, ENV_NAME_PATTERN, MOUNT_OPTIONS, NAME_PATTERN } from './task-spec.ts';
+import {
+  BACKED_UP,
+  ENV_NAME_PATTERN,
+  MAX_HEALTH_RETRIES,
+  MAX_WAIT_MS,
+  MOUNT_OPTIONS,
+  NAME_PATTERN,
+} from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
 import { DOMAIN_DOCUMENT_FIELDS } from './task-domains.ts';
 import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
@@ -143,14 +150,16 @@ const HealthCheckDoc = Closed(
         { description: 'Healthy when the port takes a connection.', expected: 'a port from 1 to 65535' },
       ),
     ),
-    interval: Type.Optional(Duration(50, 3_600_000, 'Between two checks; 10s by default.')),
-    timeout: Type.Optional(Duration(50, 600_000, 'A check that takes longer has failed; 3s by default.')),
-    retries: Type.Optional(Whole(1, 1000, 'Failures in a row that make the task unhealthy; 3 by default.')),
+    interval: Type.Optional(Duration(50, MAX_WAIT_MS, 'Between two checks; 10s by default.')),
+    timeout: Type.Optional(Duration(50, MAX_WAIT_MS, 'A check that takes longer has failed; 3s by default.')),
+    retries: Type.Optional(
+      Whole(1, MAX_HEALTH_RETRIES, 'Failures in a row that make the task unhealthy; 3 by default.'),
+    ),
     startInterval: Type.Optional(
-      Duration(50, 3_600_000, 'Between checks until the first one passes. Only one failure per interval counts.'),
+      Duration(50, MAX_WAIT_MS, 'Between checks until the first one passes. Only one failure per interval counts.'),
     ),
     startPeriod: Type.Optional(
-      Duration(0, 3_600_000, 'Failures do not count for this long after the start; 0 by default.'),
+      Duration(0, MAX_WAIT_MS, 'Failures do not count for this long after the start; 0 by default.'),
     ),
   },
   {
@@ -369,9 +378,15 @@ export const TaskDocument = Closed(
       }),
     ),
     stopGrace: Type.Optional(
-      Duration(0, 600_000, 'Time to end after the signal, before it is killed; 10s by default.'),
+      Duration(0, MAX_WAIT_MS, 'Time to end after the signal, before it is killed; 10s by default.'),
     ),
     healthCheck: Type.Optional(HealthCheckDoc),
+    onUnhealthy: Type.Optional(
+      OneOf(
+        ['stop', 'keep'],
+        'stop (default): stop an unhealthy replica, and apply its restart policy. keep (default in Compose): only report it.',
+      ),
+    ),
     backup: Type.Optional(BackupDoc),
     replication: Type.Optional(ReplicationDoc),
     onPartition: Type.Optional(

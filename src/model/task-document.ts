@@ -154,6 +154,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     ...(overridesImage ? { stopSignalExplicit: true } : {}),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
     ...health,
+    ...(doc.onUnhealthy !== undefined && { onUnhealthy: doc.onUnhealthy }),
     onPartition: doc.onPartition ?? (isSoleWriter || writesSharedStorage(container) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
     ...(replication && { replication }),

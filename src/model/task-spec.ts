@@ -106,12 +106,16 @@ export const RestartPolicy = Closed({
   backoffMs: Int(10, 3_600_000),
   backoffCapMs: Int(10, 3_600_000),
 });
+/** The longest stop grace, and the longest of a health check's times: a week. Up to version 14, ten minutes or an hour. */
+export const MAX_WAIT_MS = 604_800_000;
+/** Up to version 14, 1000. */
+export const MAX_HEALTH_RETRIES = 1_000_000;
 const healthTiming = {
-  intervalMs: Int(50, 3_600_000),
-  timeoutMs: Int(50, 600_000),
-  retries: Int(1, 1000),
-  startPeriodMs: Int(0, 3_600_000),
-  startIntervalMs: Type.Optional(Int(50, 3_600_000)),
+  intervalMs: Int(50, MAX_WAIT_MS),
+  timeoutMs: Int(50, MAX_WAIT_MS),
+  retries: Int(1, MAX_HEALTH_RETRIES),
+  startPeriodMs: Int(0, MAX_WAIT_MS),
+  startIntervalMs: Type.Optional(Int(50, MAX_WAIT_MS)),
 };
 export type HealthCheck = Static<typeof HealthCheck>;
 export const HealthCheck = Closed({
@@ -202,11 +206,13 @@ export const TaskSpec = Closed({
   stopSignal: Type.String({ pattern: '^SIG[A-Z0-9+-]{2,12}$' }),
   /** The user asked for SIGTERM. Absent: SIGTERM is only the default, and the image's STOPSIGNAL wins. */
   stopSignalExplicit: Type.Optional(Type.Literal(true)),
-  stopGraceMs: Int(0, 600_000),
+  stopGraceMs: Int(0, MAX_WAIT_MS),
   /** Absent: the image's HEALTHCHECK, if it has one. */
   healthCheck: Type.Optional(HealthCheck),
   /** Turns the image's HEALTHCHECK off, or overrides its timing. */
   imageHealthCheck: Type.Optional(Type.Union([Type.Literal('off'), Type.Partial(Type.Object(healthTiming), CLOSED)])),
+  /** Absent: `keep` for a Compose service, and `stop` for any other task. Since version 15. */
+  onUnhealthy: Type.Optional(Type.Enum(['stop', 'keep'])),
   /** `stop` = exclusive (at most one replica anywhere); `keep` = available (any side revives it). */
   onPartition: Type.Union([Type.Literal('stop'), Type.Literal('keep')]),
   /** Absent: its data is not backed up and does not follow it. */

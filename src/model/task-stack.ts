@@ -46,7 +46,7 @@ export const STACK_DOCUMENT_FIELDS = {
   dependsOn: Type.Optional(
     Type.Array(Type.Union([Name(''), Dependency], { expected: 'a task name, or {task, condition}' }), {
       maxItems: MAX_DEPENDENCIES,
-      description: 'Tasks to wait for before this one starts. A failover does not wait.',
+      description: 'Tasks to wait for before this one starts. In a failover, only a Compose service waits.',
     }),
   ),
   mode: Type.Optional(
@@ -75,6 +75,16 @@ export function readStackFields(doc: DocumentFields, issues: FieldIssue[]): Spec
     ...(maxReplicasPerNode !== undefined && { maxReplicasPerNode }),
   };
 }
+
+/** Whether the task is a service of a stack, as opposed to a task of its own, a one-off task or the holder of a group's volumes. */
+export const isService = ({ stack, service }: SpecFields): boolean => stack !== undefined && service !== undefined;
+
+/** First records version in which services start and restart as under Docker, and a new restart policy keeps their containers. */
+export const DOCKER_RESTARTS_VERSION = 15;
+
+/** The tasks that must complete before this one starts. */
+export const requiredJobsOf = ({ dependsOn = [] }: SpecFields): string[] =>
+  dependsOn.flatMap(({ task, condition, required = true }) => (condition === 'completed' && required ? task : []));
 
 export const replicaLimitPerNode = ({ mode, maxReplicasPerNode }: SpecFields): number =>
   mode === 'global' ? 1 : (maxReplicasPerNode ?? Number.POSITIVE_INFINITY);

@@ -7,6 +7,7 @@ import { keys } from './stories/keys.ts';
 import { engine, lifecycle, order } from './stories/lifecycle.ts';
 import { hostPaths, socket } from './stories/machine.ts';
 import { names, namespaces, ports } from './stories/names.ts';
+import { restarts } from './stories/restarts.ts';
 import { run } from './stories/run.ts';
 
 /** For CI. The longest come first, because five run at a time. */
@@ -18,6 +19,7 @@ export const CLUSTER_STORIES = [
   run,
   container,
   order,
+  restarts,
   upgrade,
   names,
   differences,

@@ -204,7 +204,7 @@ describe('what is refused', () => {
     [
       'a duration without unit',
       { stopGrace: 10 },
-      'stopGrace: expected a duration with its unit, such as 250ms or 1.5s from 0ms to 10m, found 10',
+      'stopGrace: expected a duration with its unit, such as 250ms or 1.5s from 0ms to 7d, found 10',
     ],
     ['a wrong size', { memory: '64q' }, "memory: expected a size such as 64m or 1.5g, found '64q'"],
     ['a number out of range', { replicas: 501 }, 'replicas: expected a whole number from 0 to 500, found 501'],

@@ -184,7 +184,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:script'))(
 
     it('repairs a service that keeps crashing, and keeps the writes of a run that down ends', async () => {
       const command = ['sh', '-c', 'test -e /data/ok && exec sleep 100000'];
-      const services = { app: { ...idle, command, volumes: ['data:/data'] } };
+      const services = { app: { ...idle, command, restart: 'on-failure', volumes: ['data:/data'] } };
       const { shell, output } = project('crash', { services, volumes: { data: {} } });
       await shell('$C up -d --wait-timeout 5');
       await expect.poll(async () => JSON.parse(await output('$C ps --format json')).restarts, POLL).toBeGreaterThan(1);

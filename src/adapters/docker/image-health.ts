@@ -1,7 +1,7 @@
 import { parseJson } from '#model/json.ts';
 import { checkValue } from '#model/schema-check.ts';
 import { commandOfTest } from '#model/task-document-health.ts';
-import { HealthCheck, type TaskSpec } from '#model/task-spec.ts';
+import { HealthCheck, MAX_HEALTH_RETRIES, MAX_WAIT_MS, type TaskSpec } from '#model/task-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 import { completeInspection } from './images/incomplete-image.ts';
@@ -23,8 +23,8 @@ export interface ImageHealthConfig {
   } | null;
 }
 
-const milliseconds = (nanoseconds: number, min: number, max: number): number =>
-  Math.min(max, Math.max(min, Math.round(nanoseconds / 1e6)));
+const milliseconds = (nanoseconds: number, min: number): number =>
+  Math.min(MAX_WAIT_MS, Math.max(min, Math.round(nanoseconds / 1e6)));
 
 /** With Docker's defaults, and clamped to the limits of a task's own check. */
 export function healthCheckOfImage({ Healthcheck: health, Shell }: ImageHealthConfig): HealthCheck | undefined {
@@ -32,10 +32,10 @@ export function healthCheckOfImage({ Healthcheck: health, Shell }: ImageHealthCo
   if (!health || test.length < 2 || (test[0] !== 'CMD' && test[0] !== 'CMD-SHELL')) return undefined;
   return {
     check: { type: 'command', command: commandOfTest(test, Shell?.length ? Shell : undefined) },
-    intervalMs: milliseconds(health.Interval || 30e9, 50, 3_600_000),
-    timeoutMs: milliseconds(health.Timeout || 30e9, 50, 600_000),
-    retries: Math.min(1000, Math.max(1, health.Retries || 3)),
-    startPeriodMs: milliseconds(health.StartPeriod ?? 0, 0, 3_600_000),
+    intervalMs: milliseconds(health.Interval || 30e9, 50),
+    timeoutMs: milliseconds(health.Timeout || 30e9, 50),
+    retries: Math.min(MAX_HEALTH_RETRIES, Math.max(1, health.Retries || 3)),
+    startPeriodMs: milliseconds(health.StartPeriod ?? 0, 0),
   };
 }
 

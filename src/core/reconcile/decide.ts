@@ -1,7 +1,17 @@
 import { backoffMs } from '#model/backoff.ts';
-import { outlastsFirstCheck, UNCHECKED_SERVES_AFTER_MS } from '#model/first-check.ts';
+import { stopsWhenUnhealthy, UNCHECKED_SERVES_AFTER_MS } from '#model/first-check.ts';
 import { assertNever, monoMs } from '#model/ids.ts';
-import { afterExit, asNamed, type Replica, type Exit, healthCheckOf, isInterrupted, mayRun } from './replica.ts';
+import { isService } from '#model/task-stack.ts';
+import {
+  afterExit,
+  asNamed,
+  type Replica,
+  type Exit,
+  healthCheckOf,
+  isInterrupted,
+  mayBeKill,
+  mayRun,
+} from './replica.ts';
 import { beginFinalBackup, hasUnsavedResults } from './final-backup.ts';
 import { waitsForRoom } from './eviction.ts';
 import { setFrozen } from './freezing.ts';
@@ -61,14 +71,12 @@ function decide(ctx: ReconcileState, replica: Replica): void {
       if (replica.exit?.interrupted && outlivesInterruption(replica)) {
         replica.restartReason = replica.exit.error;
         startAgain(ctx, replica);
-      } else if (
-        replica.desired !== undefined &&
-        lacksLease &&
-        replica.exit?.exitCode !== 0 &&
-        !replica.exit?.isBackedUp
-      ) {
-        // The supervisor or the guard killed it.
+      } else if (replica.desired !== undefined && lacksLease && mayBeKill(replica.exit) && !replica.exit?.isBackedUp) {
+        // The supervisor or the guard killed it. With any other exit code it has ended by itself.
         ctx.report(replica, 'killed', 'its lease ran out');
+        startAgain(ctx, replica);
+      } else if (wasEndedFromOutside(replica)) {
+        replica.restartReason = 'it was killed, and did not exit by itself';
         startAgain(ctx, replica);
       } else if (replica.desired !== undefined) onExit(ctx, replica, replica.exit ?? { exitCode: null, error: '' });
       else if (unwanted) clear(ctx, replica);
@@ -98,9 +106,16 @@ function whyUnwanted({ lost, exclusive }: Replica): string {
   return exclusive === undefined ? 'unknown to the record' : 'no longer assigned here';
 }
 
-/** With the policy `no` an interrupted run fails instead, unless other tasks cannot start without its completion. */
+/** With the policy `no` an interrupted run fails instead, unless it is a service or other tasks wait for its completion. */
 const outlivesInterruption = ({ desired }: Replica): boolean =>
-  desired !== undefined && (desired.spec.restart.policy !== 'no' || desired.isAwaited === true);
+  desired !== undefined &&
+  (desired.spec.restart.policy !== 'no' || isService(desired.spec) || desired.isAwaited === true);
+
+/** A service without a restart policy stays down only after an exit of its own. Other policies restart a killed run anyway. */
+function wasEndedFromOutside({ desired, exit, isKilled }: Replica): boolean {
+  if (desired === undefined || !isService(desired.spec) || desired.spec.restart.policy !== 'no') return false;
+  return exit !== undefined && !exit.isBackedUp && (isKilled || isInterrupted(exit));
+}
 
 /** Requeues a run that was ended from outside. The restart policy does not apply, and no attempt is counted. */
 function startAgain(ctx: ReconcileState, replica: Replica): void {
@@ -304,6 +319,7 @@ function start(ctx: ReconcileState, replica: Replica, desired: DesiredReplica): 
   replica.restartReason = undefined;
   replica.phase = 'starting';
   replica.startOut = true;
+  replica.isKilled = false;
   // What an earlier start has left in the runtime may yet come to life.
   replica.isLaunching = replica.present;
   replica.exit = undefined;
@@ -367,7 +383,10 @@ export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isL
     replica.health = 'healthy';
     replica.hasPassed = true;
     replica.hasServed = true;
-    if (before === 'unhealthy') replica.error = '';
+    if (before === 'unhealthy') {
+      replica.error = '';
+      replica.cause = undefined;
+    }
   } else if (before !== 'unhealthy') {
     if (!isFailureExcused(health, replica, ctx.now) && !isExcusedByLoad(ctx, replica, isLate === true)) {
       replica.healthFailures++;
@@ -377,12 +396,13 @@ export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isL
       const error = `unhealthy: ${replica.healthFailures} checks in a row failed${output ? ` (${output.slice(0, 200)})` : ''}`;
       replica.health = 'unhealthy';
       // Whether an adopted replica passed before the agent's restart is not known.
-      if (!replica.hasPassed && replica.spec !== undefined && outlastsFirstCheck(replica.spec))
-        replica.error = `${error}; left running, because no check has passed yet`;
-      else {
+      if (replica.spec === undefined || stopsWhenUnhealthy(replica.spec, replica.hasPassed)) {
         replica.exitOnceStopped = { exitCode: null, error, cause: { kind: 'unhealthy' } };
         stop(ctx, replica, true, error);
-      }
+      } else if (replica.hasPassed) {
+        replica.error = error;
+        replica.cause = { kind: 'unhealthy' };
+      } else replica.error = `${error}; left running, because no check has passed yet`;
     }
   }
   if (before !== replica.health || lateSince !== replica.healthLateSince) ctx.changed.add(replica);

@@ -1,5 +1,6 @@
 import { backoffMs } from '#model/backoff.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { isService } from '#model/task-stack.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import { asNamed, type Exit, isInterrupted, type Replica } from './replica.ts';
 import type { EventOf } from './types.ts';
@@ -59,6 +60,11 @@ export function onFinalBackup(state: ReconcileState, replica: Replica, { result,
     state.report(replica, 'backup-failed', error);
     retryLater(state, replica);
     replica.backupFailures++;
+  } else if (replica.spec !== undefined && isService(replica.spec) && replica.spec.restart.policy === 'no') {
+    // It must not run twice, and its last writes may be missing.
+    const rejection = 'exited with code 0, but its machine restarted before its last backup was recorded';
+    replica.phase = 'exited';
+    replica.exit = { ...replica.exit, isBackedUp: true, rejection };
   } else if (needsBackup(replica.spec, replica.exit)) {
     state.report(replica, 'restarting', 'its machine restarted before its last backup was recorded');
     replica.phase = 'waiting';

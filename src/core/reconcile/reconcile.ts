@@ -133,6 +133,7 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
     case 'hook-ended':
     case 'incident':
     case 'restart':
+    case 'killing':
     case 'start-progress':
     case 'start-failed':
     case 'exited':
@@ -161,6 +162,9 @@ function onReplicaEvent(ctx: ReconcileState, replica: Replica, event: ReplicaEve
       if (replica.phase !== 'running' || replica.frozen || replica.desired === undefined) return;
       replica.restartReason = event.reason;
       stop(ctx, replica, true, event.reason);
+      return;
+    case 'killing':
+      replica.isKilled = true;
       return;
     case 'launching':
       replica.isLaunching = true;

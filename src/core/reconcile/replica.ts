@@ -65,6 +65,8 @@ export interface Replica {
   lost: boolean;
   /** Fenced by the supervisor until its lease is renewed. */
   frozen: boolean;
+  /** The peer has ordered this run killed, as when its volume has stopped working. */
+  isKilled: boolean;
   startOut: boolean;
   /** The start in flight may have begun to run something. Until then the driver waits for a valid lease. */
   isLaunching: boolean;
@@ -141,6 +143,7 @@ export function createReplica(
     present: false,
     lost: false,
     frozen: false,
+    isKilled: false,
     startOut: false,
     isLaunching: false,
     stopsOut: 0,
@@ -199,8 +202,9 @@ export function listedExit({ exitCode, interrupted }: ObservedReplica): Exit {
 /** Unknown, SIGKILL, SIGTERM, and what Docker reports after a power cut. */
 const KILLED_EXIT_CODES = [null, 137, 143, 255];
 
-export const isInterrupted = (exit: Exit): boolean =>
-  exit.interrupted ?? (exit.unobserved === true && KILLED_EXIT_CODES.includes(exit.exitCode));
+export const mayBeKill = (exit: Exit | undefined): boolean => KILLED_EXIT_CODES.includes(exit?.exitCode ?? null);
+
+export const isInterrupted = (exit: Exit): boolean => exit.interrupted ?? (exit.unobserved === true && mayBeKill(exit));
 
 export type AfterExit =
   | { readonly restart: true }

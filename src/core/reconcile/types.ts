@@ -150,6 +150,8 @@ export type ReconcileEvent =
   | { readonly type: 'incident'; readonly replicaId: ReplicaId; readonly kind: IncidentKind; readonly reason: string }
   /** The run cannot work any more, through no fault of its own. It is stopped and started again, whatever its restart policy. */
   | { readonly type: 'restart'; readonly replicaId: ReplicaId; readonly reason: string }
+  /** The peer is about to have the supervisor kill it, so its exit is not its own. */
+  | { readonly type: 'killing'; readonly replicaId: ReplicaId }
   | {
       readonly type: 'exited';
       readonly replicaId: ReplicaId;

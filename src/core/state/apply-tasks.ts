@@ -23,7 +23,7 @@ import { replicationRefusal } from './replication-refusal.ts';
 import { afterRestart } from './restarts.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { sameValue } from './stable.ts';
-import { inheritReplicas } from '#model/task-stack.ts';
+import { DOCKER_RESTARTS_VERSION, inheritReplicas, isService } from '#model/task-stack.ts';
 import { definitionVersion, EDITED_MEANWHILE } from './definition-version.ts';
 import { featureRefusal } from './descriptors.ts';
 import { nextSpecVersion } from '#model/task-update.ts';
@@ -189,10 +189,12 @@ export function taskUpdate(change: Change, { taskId, spec: proposed, basis }: Co
   let after = decided(change, { ...before, spec, specVersion, slots }, forTask('updated', summary));
   for (const hook of change.state.catalog.hooks)
     if (clusterSupports(change.state, hook.since)) after = hook.onTaskUpdate?.(change, before, after) ?? after;
-  putTask(change, before, after);
+  putTask(change, before, after.specVersion === before.specVersion ? after : withoutCompletion(after));
   addEvent(change, 'task.updated', spec.name, `task ${spec.name}: ${summary}`);
   return OK;
 }
+
+const withoutCompletion = ({ hasCompleted: _, ...task }: TaskRecord): TaskRecord => task;
 
 /** Data is stored under its task's name, so a rename would lose it or pick up another task's data. */
 function renameFault(change: Change, before: TaskRecord, spec: TaskSpec): ApplyResult | undefined {
@@ -257,11 +259,22 @@ export function taskDesire(change: Change, command: CommandOf<'task.desire'>, re
   const spec = restart && repin?.image === seeded.image ? { ...seeded, imagePins: repin.pins } : seeded;
   const image = replacesImage(before.spec, spec) ? `, with the image ${describeVersions(currentPins(spec))}` : '';
   const kept = restart && keepFiles && afterRestart(before);
-  const after = { ...task, ...order, ...kept, spec, desired, slots, specVersion };
+  const started = { ...task, ...order, ...kept, ...completionOf(change, before), spec, desired, slots, specVersion };
+  const after = replacesImage(before.spec, spec) ? withoutCompletion(started) : started;
   const ordered = restart ? `restart ordered${image}` : 'start ordered';
   putTask(change, before, decided(change, after, forTask('restarted', reason ?? ordered)));
   addEvent(change, `task.${why}`, before.spec.name, `task ${before.spec.name} ${why}`);
   return OK;
+}
+
+/** Remembers that a service had completed, which its slots no longer show once it runs again. */
+function completionOf({ state }: Change, { spec, slots, decisions }: TaskRecord): Pick<TaskRecord, 'hasCompleted'> {
+  if (!isService(spec) || !clusterSupports(state, DOCKER_RESTARTS_VERSION)) return {};
+  const isFinished = slots.length > 0 && slots.every((slot) => slot.state.kind === 'finished');
+  // A stopped task keeps its ended slots through an update.
+  const isSameDefinition =
+    decisions.findLast(({ what }) => what === 'finished' || what === 'updated')?.what !== 'updated';
+  return isFinished && isSameDefinition ? { hasCompleted: true } : {};
 }
 
 function withSeeds(spec: TaskSpec, seeds: NonNullable<CommandOf<'task.desire'>['seeds']>): TaskSpec {

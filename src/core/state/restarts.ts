@@ -1,7 +1,8 @@
 import { compareGeneration, type ReplicaName } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
-import type { SlotRecord, TaskRecord } from '#model/records.ts';
+import { type SlotRecord, type TaskRecord, hasEnded } from '#model/records.ts';
 import { keepsLayer, type TaskSpec } from '#model/task-spec.ts';
+import { isService } from '#model/task-stack.ts';
 import { nextSpecVersion, taskAt } from '#model/task-update.ts';
 import { stopTimeMs } from '#model/task-hooks.ts';
 import { whyNotRunnable } from './adoptions.ts';
@@ -91,8 +92,27 @@ export function orderedGraceMs(task: TaskRecord | undefined, specVersion: number
 export const longestGraceMs = ({ spec, stopOrder }: TaskRecord): number =>
   stopTimeMs(spec, Math.max(spec.stopGraceMs, stopOrder?.graceMs ?? 0));
 
+export const hasDependents = (state: Pick<ClusterState, 'tasks'>, { name }: TaskSpec): boolean =>
+  [...state.tasks.values()].some(({ spec }) => spec.dependsOn?.some(({ task }) => task === name));
+
 /** Whether another task waits for this one to complete. */
 export const isAwaited = (state: Pick<ClusterState, 'tasks'>, { name }: TaskSpec): boolean =>
   [...state.tasks.values()].some(({ spec }) =>
     spec.dependsOn?.some(({ task, condition }) => task === name && condition === 'completed'),
   );
+
+/**
+ * Whether a service without a restart policy is known to do its work and exit: another task waits for it to complete, or it has
+ * completed before. A server may exit with 0 too, so the latter counts only for a service without any sign of clients.
+ */
+export function isOneShot(state: Pick<ClusterState, 'tasks'>, { spec, hasCompleted }: TaskRecord): boolean {
+  if (!isService(spec) || spec.restart.policy !== 'no' || spec.mode === 'global') return false;
+  if (isAwaited(state, spec)) return true;
+  if (!hasCompleted || spec.ports.length > 0 || spec.healthCheck || spec.domains || spec.expose || spec.address)
+    return false;
+  return !hasDependents(state, spec);
+}
+
+/** Only an order to start or to change such a task may run it again. */
+export const isExitedService = (task: TaskRecord): boolean =>
+  isService(task.spec) && task.slots.length > 0 && hasEnded(task);

@@ -448,30 +448,33 @@ describe('health', () => {
     expect(b.fact()?.cause).toEqual({ kind: 'unhealthy' });
   });
 
-  const service = { ...d, spec: { ...d.spec, stack: 'shop', service: 'app' } };
+  const service = { ...d, spec: { ...d.spec, stack: 'shop', service: 'app', onUnhealthy: 'stop' as const } };
   const failChecks = (b: ReturnType<typeof bench>, count: number) =>
     Array.from({ length: count }, () => [...b.until(b.now + 1000), ...check(b, false)])
       .flat()
       .filter((effect) => !effect.startsWith('check-health'));
 
-  test.each(['started', 'adopted'])('a Compose service that was %s is stopped only after a check has passed', (how) => {
-    const b = bench();
-    b.listing(how === 'adopted' ? [observed(service)] : []);
-    b.desired([service]);
-    if (how === 'started') b.started(service);
-    expect(failChecks(b, 50)).toEqual([]);
-    expect(b.fact()).toMatchObject({ state: 'running', health: 'unhealthy', error: expect.stringContaining('left') });
-    expect(b.fact()).not.toHaveProperty('hasServed');
-    expect(b.until(b.now + 1000)).toEqual(['check-health t.0.1.1.1']);
-    check(b, true);
-    expect(b.fact()).toMatchObject({ health: 'healthy', error: '' });
-    expect(failChecks(b, 2)).toEqual(['stop t.0.1.1.1']);
-    b.stopped(service);
-    expect(b.fact()).toMatchObject({ state: 'backoff', hasServed: true });
-    b.until(b.now + 2000);
-    b.started(service);
-    expect(failChecks(b, 50)).toEqual([]);
-  });
+  test.each(['started', 'adopted'])(
+    'a service with onUnhealthy: stop that was %s is stopped only after a check has passed',
+    (how) => {
+      const b = bench();
+      b.listing(how === 'adopted' ? [observed(service)] : []);
+      b.desired([service]);
+      if (how === 'started') b.started(service);
+      expect(failChecks(b, 50)).toEqual([]);
+      expect(b.fact()).toMatchObject({ state: 'running', health: 'unhealthy', error: expect.stringContaining('left') });
+      expect(b.fact()).not.toHaveProperty('hasServed');
+      expect(b.until(b.now + 1000)).toEqual(['check-health t.0.1.1.1']);
+      check(b, true);
+      expect(b.fact()).toMatchObject({ health: 'healthy', error: '' });
+      expect(failChecks(b, 2)).toEqual(['stop t.0.1.1.1']);
+      b.stopped(service);
+      expect(b.fact()).toMatchObject({ state: 'backoff', hasServed: true });
+      b.until(b.now + 2000);
+      b.started(service);
+      expect(failChecks(b, 50)).toEqual([]);
+    },
+  );
 
   test.each([
     [100, undefined],

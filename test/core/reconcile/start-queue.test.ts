@@ -237,7 +237,7 @@ describe('health checks on a busy machine', () => {
     ['leave', false],
   ])("%s a stack's hung replica after a freeze (it had passed a check: %s)", (_, hasPassed) => {
     const m = machine(1);
-    const one = wanted(1, { onPartition: 'stop', stack: 'shop', service: 'app', healthCheck });
+    const one = wanted(1, { onPartition: 'stop', stack: 'shop', service: 'app', healthCheck, onUnhealthy: 'stop' });
     m.desired([], true);
     m.desired([one], true);
     m.lease(1, m.now + 9000);

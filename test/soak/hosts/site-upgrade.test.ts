@@ -30,6 +30,7 @@ const API_PORT = 7443;
 const FILE_BYTES = 1024 ** 2;
 const [RELEASED, CURRENT] = [releaseDist('0.4.0'), dirname(peerProgram())];
 const WEB = service(`httpd -h /data; ${IDLE}`, {
+  restart: 'unless-stopped',
   volumes: ['files:/data'],
   'x-task-org': { domains: [PUBLIC, PRIVATE], replication: 'sync' },
 });

@@ -4,6 +4,7 @@ import { removeSeeds } from '#features/data/project-volumes/core.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { volumeHolds } from '#core/state/volume-holds.ts';
 import { claimStart, createOneOff, oneOffController, oneOffHook, oneOffStarts } from './core/one-offs.ts';
+import { claimOneShotStart, oneShotHook, oneShotStarts } from './core/one-shots.ts';
 import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
@@ -36,6 +37,12 @@ export const oneOffCore: FeatureCore = {
   commands: [createOneOff, claimStart, releaseHold],
   afterApply: oneOffHook,
   controllers: [oneOffController],
+};
+
+export const oneShotCore: FeatureCore = {
+  records: [oneShotStarts],
+  commands: [claimOneShotStart],
+  afterApply: oneShotHook,
 };
 
 /** Runs after the hook of rollouts, which drops the revisions that would keep a removed stack's secrets and project files in use. */

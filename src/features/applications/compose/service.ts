@@ -1,18 +1,16 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { whyNotRunnable } from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { taskAt } from '#model/task-update.ts';
-import { replicaKey } from '#core/peer/facts-store.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { dependenciesToAwait, unmetDependency } from './core/dependencies.ts';
 import { expectNoOutdatedBind } from './service/bind-imports.ts';
 import { lifecycleRoutes } from './service/lifecycle-routes.ts';
 import { METHOD_ATTACH, oneOffRoutes } from './service/one-off-routes.ts';
 import type { OneOffSessions } from './service/one-off-sessions.ts';
 import { stackRoutes } from './service/routes.ts';
 import { createSignals } from './service/signals.ts';
+import { claimOneShot, expectNoEarlierRun, untilDependenciesMet } from './service/start-conditions.ts';
 import { volumeLabels } from './service/volume-labels.ts';
 
 export { stopWavesKeepingEnded } from './core/start-plan.ts';
@@ -22,8 +20,6 @@ export { editorOf, filesContexts } from './service/files-routes.ts';
 export { findStored } from './service/stored-files.ts';
 export { takeDown } from './service/take-down.ts';
 export { storeValues, withStoredNames } from './service/specs.ts';
-
-const POLL_MS = 50;
 
 export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfers): FeatureService {
   const { driver } = ctx;
@@ -35,35 +31,16 @@ export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfe
     },
     views: volumeLabels(ctx),
     onRequest: signals.onRequest,
-    preStart: async (replica, { signal, onProgress }) => {
-      const { taskId, slot, generation, spec } = replica;
+    preStart: async (replica, start) => {
+      const { taskId, slot, spec } = replica;
       const obstacle = spec.volumesOnly ? undefined : whyNotRunnable(driver.peer.state(), spec.stack);
       if (obstacle !== undefined) throw new TaskOrgError('refused', obstacle);
       // The record has the binds as the user wrote them, without resolved links.
       const recorded = driver.peer.state().tasks.get(taskId);
       if (recorded !== undefined) expectNoOutdatedBind(driver.peer.state(), taskAt(recorded, slot).spec);
-      if (spec.dependsOn === undefined) return replica;
-      const { peer } = driver;
-      const own = peer.facts().get(peer.self)?.copies ?? [];
-      const hasCrashed = own.some((one) => one.taskId === taskId && one.slot === slot && one.restarts > 0);
-      // After a restart of the engine, for example.
-      const hasRun = own.some(
-        (one) =>
-          replicaKey(one) === replicaKey(replica) &&
-          (one.specVersion ?? 1) === replica.specVersion &&
-          one.startedAt !== null,
-      );
-      const isRecovery = hasCrashed || hasRun || generation.provisional !== undefined;
-      for (let reported: string | undefined; ; await delay(POLL_MS, undefined, { signal })) {
-        const state = peer.state();
-        const task = state.tasks.get(taskId);
-        const unmet =
-          task &&
-          unmetDependency(state, peer.facts(), dependenciesToAwait(state, task, slot, spec.dependsOn, isRecovery));
-        if (unmet?.reason !== reported) onProgress(unmet?.reason ?? '', unmet?.cause);
-        if (unmet === undefined) return replica;
-        reported = unmet.reason;
-      }
+      await expectNoEarlierRun(ctx, replica);
+      await untilDependenciesMet(ctx, replica, start);
+      return replica;
     },
   };
 }
@@ -75,7 +52,11 @@ export function createOneOffService(ctx: FeatureContext, volumes: VolumeTransfer
     (loading ??= import('./service/one-off-sessions.ts').then((loaded) => new loaded.OneOffSessions(ctx)));
   return {
     routes: (app, api) => oneOffRoutes(app, api, volumes),
-    preStart: async (replica, start) => (replica.spec.oneOff ? (await sessions()).preStart(replica, start) : replica),
+    preStart: async (replica, start) => {
+      if (replica.spec.oneOff) return (await sessions()).preStart(replica, start);
+      start.beforeRun?.(() => claimOneShot(ctx, replica));
+      return replica;
+    },
     onStream: (_from, method, payload, stream, signal) =>
       method === METHOD_ATTACH ? sessions().then((all) => all.serve(payload, stream, signal)) : undefined,
   };

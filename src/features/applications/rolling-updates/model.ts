@@ -8,6 +8,8 @@ import { type TaskRecord, UpdateStatusSchema } from '#model/records.ts';
 import { TaskSpec } from '#model/task-spec.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { replacesShare, withoutRememberedShares } from '#model/shares.ts';
+import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 
 export const REVISIONS_KEPT = 10;
 export const MAX_MESSAGE = 1024;
@@ -79,6 +81,8 @@ const replicaFields = (spec: TaskSpec): object => ({
   job: undefined,
   imagePins: undefined,
   replicas: undefined,
+  restart: undefined,
+  onUnhealthy: undefined,
   update: undefined,
 });
 
@@ -87,3 +91,8 @@ export const sameReplicas = (before: TaskSpec, after: TaskSpec): boolean =>
   sameValue(replicaFields(before), replicaFields(after)) &&
   !replacesImage(before, after) &&
   !replacesShare(before, after);
+
+/** `sameReplicas` as the cluster applies it: until every peer is upgraded, a new restart policy replaces the replicas. */
+export const keepsReplicas = (state: ClusterState, before: TaskSpec, after: TaskSpec): boolean =>
+  sameReplicas(before, after) &&
+  (clusterSupports(state, DOCKER_RESTARTS_VERSION) || sameValue(before.restart, after.restart));

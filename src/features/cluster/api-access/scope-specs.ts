@@ -99,7 +99,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   storageOpt: free, tmpfsVolumes: free,
   replicas: free, mode: free, maxReplicasPerNode: free, constraints: free, restart: free, update: free, autoRemove: free,
   stopSignal: free, stopSignalExplicit: free, stopGraceMs: free, healthCheck: free, imageHealthCheck: free,
-  onPartition: free, onNodeLoss: free, backup: free, replication: free, noReplication: free, noBackup: free,
+  onUnhealthy: free, onPartition: free, onNodeLoss: free, backup: free, replication: free, noReplication: free, noBackup: free,
   domainname: free, tmpfs: free, init: free, readOnly: free, tty: free, stdinOpen: free, expose: free, extraHosts: free,
   links: free, dns: free, dnsSearch: free, dnsOpt: free, sysctls: free, capDrop: free, groupAdd: free, ipcShareable: free,
 };

@@ -3,6 +3,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import { Str } from '#model/record-schemas.ts';
 import { ISOLATION_VERSION, isolationId } from '#model/task-isolation.ts';
 import { Ipv4 } from '#model/task-spec.ts';
+import { hasEnded } from '#model/records.ts';
 import {
   type ApiContext,
   commitAndApply,
@@ -64,7 +65,9 @@ export function guardRoutes(app: Routes, ctx: ApiContext): void {
       expectVersion(ctx, WITHHELD_VERSION, 'a restore beside the original cluster, without --take-over,');
       await commitAndApply(ctx, 'restore', changeWithheld.create(metaOf(ctx), body));
       // Their containers were created without ports and privileges.
-      for (const { id: taskId, spec, desired } of [...ctx.driver.peer.state().tasks.values()])
+      for (const { id: taskId, spec, desired } of [...ctx.driver.peer.state().tasks.values()].filter(
+        (one) => !hasEnded(one),
+      ))
         if (desired === 'running' && !spec.oneOff && body.remove.includes(isolationId(spec)))
           await proposeOrThrow(ctx, `restart ${spec.name}`, {
             type: 'task.desire',

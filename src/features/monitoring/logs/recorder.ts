@@ -7,6 +7,7 @@ import type { DesiredReplica, ObservedReplica, ReconcileEvent, ReplicaId } from 
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
 import { isCopy } from '#model/task-copy.ts';
+import { stopsWhenUnhealthy } from '#model/first-check.ts';
 import type { OutputReader, OutputStart } from '#ports/output-reader.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { jobs } from '#features/compute/jobs/core.ts';
@@ -113,7 +114,8 @@ export class Recorder {
       this.#ctx.driver.peer
         .replicas()
         .some((one) => one.taskId === taskId && one.slot === slot && one.state === 'stopping');
-    const isFailure = recording.isUnhealthy === true;
+    const spec = this.#ctx.driver.peer.state().tasks.get(taskId)?.spec;
+    const isFailure = recording.isUnhealthy === true && (spec === undefined || stopsWhenUnhealthy(spec, true));
     const ending = isOrdered
       ? { text: isFailure ? 'was stopped as unhealthy' : 'was stopped', isFailure }
       : exitOf(event.exitCode, event.error);

@@ -30,11 +30,11 @@ const SET = dataSetOf('shop-db', 0);
 const id = (digit: string) => digit.repeat(32);
 const generationOf = ({ slots }: TaskRecord) => slots[0]?.generation ?? expect.unreachable('no slot');
 
-async function shop(version = 11) {
+async function shop(version = 11, file = FILE) {
   const api = await recordsApi(version);
   const { call, ctx, run, state, task } = api;
   const documents = (project: ReturnType<typeof load>) => translateProject(project).tasks.map((one) => one.document);
-  const deployment = { tasks: documents(withChoices(load(FILE), CHOICES)), hasAdoptionChoices: true };
+  const deployment = { tasks: documents(withChoices(load(file), CHOICES)), hasAdoptionChoices: true };
   const up = (fields: object = {}) => call('PUT', '/stacks/shop', { ...deployment, ...fields });
   return {
     ...api,
@@ -87,6 +87,23 @@ describe('the records of an adoption', () => {
       adoption: { step: 'start', attempt: 'a', basis: holdersVersion(state, 'shop') },
     });
     expect(task('shop-db')).toMatchObject({ desired: 'stopped', slots: [{ state: { kind } }] });
+  });
+
+  it('leave a job that had completed under Docker finished, so that its dependent starts without it', async () => {
+    const file = `${FILE}
+  init: {image: init}
+  app: {image: app, depends_on: {init: {condition: service_completed_successfully}}}`;
+    const { begin, mount, state, task, up } = await shop(15, file);
+    await begin('a');
+    mount();
+    await up({
+      keepStopped: ['shop-init'],
+      adoption: { step: 'start', attempt: 'a', basis: holdersVersion(state, 'shop') },
+    });
+    expect(task('shop-init')).toMatchObject({
+      desired: 'running',
+      slots: [{ state: { kind: 'finished', exitCode: 0 } }],
+    });
   });
 
   it('refuse a start that arrives after its attempt was cancelled or replaced', async () => {

@@ -252,7 +252,8 @@ describe('up', () => {
   it('--no-deps does not wait for dependencies, until the next start', () => {
     const { state, run, deploy, task } = cluster();
     const dependsOn = [{ task: 'db' }];
-    const awaited = () => dependenciesToAwait(state, task('web'), 0, dependsOn, false);
+    const start = { slot: 0, after: undefined, waitedMs: 0, facts: new Map() };
+    const awaited = () => dependenciesToAwait(state, task('web'), dependsOn, start);
     deploy([DB]);
     deploy([service('web', { dependsOn })], { noDeps: true });
     expect(awaited()).toEqual([]);

@@ -121,17 +121,18 @@ it('meets each condition at its own time', () => {
   });
 });
 
-it('waits only for jobs after a failover', () => {
+it('lets a task that is no service wait only for jobs after a failover', () => {
+  const start = { slot: 0, after: undefined, waitedMs: 0, facts: new Map() };
   const { state, run, deploy, task } = cluster();
   const dependsOn = [{ task: 'db' }, { task: 'migrate', condition: 'completed' as const }];
   deploy(service('db'), service('migrate'), service('app', { dependsOn }));
   run(assign(task('app').id, 0, 1, 'n1'));
-  expect(dependenciesToAwait(state, task('app'), 0, dependsOn, false)).toEqual(dependsOn);
+  expect(dependenciesToAwait(state, task('app'), dependsOn, start)).toEqual(dependsOn);
   run(close(task('app').id, 0, 1));
-  expect(dependenciesToAwait(state, task('app'), 0, dependsOn, false)).toEqual(dependsOn.slice(1));
+  expect(dependenciesToAwait(state, task('app'), dependsOn, start)).toEqual(dependsOn.slice(1));
 });
 
-it('starts an exited service again, but not a completed job', () => {
+it('starts an exited service again, but not a completed job until the cluster is upgraded', () => {
   const { run, deploy, task } = cluster();
   const specs = [service('migrate'), service('app', { dependsOn: [{ task: 'migrate', condition: 'completed' }] })];
   deploy(...specs);

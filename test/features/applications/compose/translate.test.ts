@@ -7,13 +7,14 @@ import { stackFromText } from '#features/applications/compose/document.ts';
 import { errorsOf, load, web } from './project.ts';
 
 it.each([
-  [
-    'command: a "b c"',
-    { name: 'shop-web', stack: 'shop', command: [], args: ['a', 'b c'], restart: { policy: 'on-failure' } },
-  ],
+  ['command: a "b c"', { name: 'shop-web', stack: 'shop', command: [], args: ['a', 'b c'], restart: { policy: 'no' } }],
   ['entrypoint: []', { command: [''] }],
   ['oom_score_adj: 0', { oomScoreAdj: 0 }],
   ['restart: "no"', { restart: { policy: 'no' } }],
+  ['deploy: {restart_policy: {window: 1m}}', { restart: { policy: 'no' } }],
+  ['x-task-org: {restart: always, onUnhealthy: stop}', { restart: { policy: 'always' }, onUnhealthy: 'stop' }],
+  ['stop_grace_period: 2h', { stopGraceMs: 7_200_000 }],
+  ['healthcheck: {test: ok, interval: 24h, retries: 5000}', { healthCheck: { intervalMs: 86_400_000, retries: 5000 } }],
   ['ports: ["0.0.0.0:80:81", "[::]:80:81"]', { ports: [{ host: 80, container: 81, mode: 'ingress' }] }],
   ['container_name: front', { networks: [{ name: 'shop_default', aliases: ['front', 'web'] }] }],
   ['network_mode: host', { networks: [{ name: 'host' }] }],
@@ -40,6 +41,12 @@ it.each([
   expect([...project.diagnostics.warnings]).toEqual([]);
 });
 
+it("gives the project's restart policy only to services that have none", () => {
+  const compose = 'x-task-org: {restart: on-failure}\nservices: {a: {image: a}, b: {image: b, restart: "no"}}';
+  const { tasks } = stackFromText({ compose, name: 'shop' });
+  expect(tasks.map(({ spec }) => spec.restart.policy)).toEqual(['on-failure', 'no']);
+});
+
 it('puts loopback ports on every machine if the project or the service asks', () => {
   const ports = 'ports: ["127.0.0.1:81:80", "[::1]:82:80/udp", "127.0.0.1::80", "192.0.2.1:83:80", "84:80"]';
   const chosen = (project: boolean, ...lines: string[]): number[] => {
@@ -59,11 +66,11 @@ it('puts loopback ports on every machine if the project or the service asks', ()
 it.each([
   'ports: ["192.168.1.5:80:80"]',
   'networks: {default: {ipv6_address: "fd00::1"}}',
-  'stop_grace_period: 30m',
-  'healthcheck: {test: ok, interval: 24h}',
-  'healthcheck: {test: ok, timeout: 48h}',
-  'healthcheck: {test: ok, start_period: 48h}',
-  'healthcheck: {test: ok, retries: 5000}',
+  'stop_grace_period: 169h',
+  'healthcheck: {test: ok, interval: 169h}',
+  'healthcheck: {test: ok, timeout: 169h}',
+  'healthcheck: {test: ok, start_period: 169h}',
+  'healthcheck: {test: ok, retries: 1000001}',
 ])('warns of %s', (line) => {
   const project = load(web(line));
   translateProject(project);

@@ -378,6 +378,14 @@ describe('a Compose service', () => {
     expect(web()?.rollout?.held).toHaveLength(0);
   });
 
+  it('fails the update if it turns unhealthy after a check has passed, although it keeps running', () => {
+    const { upgrade, report, wait, outcome } = deployed({ ...DATA, ...SERVICE });
+    upgrade();
+    report({ health: 'unhealthy', hasServed: true, error: UNHEALTHY, cause: { kind: 'unhealthy' } });
+    wait(2);
+    expect(outcome()).toMatchObject(paused(UNHEALTHY));
+  });
+
   it('that keeps crashing between reports still times out', () => {
     const { upgrade, report, wait, outcome } = deployed({ ...DATA, ...SERVICE });
     upgrade();

@@ -65,7 +65,10 @@ test('the replica on a stalled volume is killed after its stop grace, and only t
   const actions: string[] = [];
   let now = 0;
   const reconciler = new MountReconciler({
-    driver: { peer: { self: 'a', state: () => state } },
+    driver: {
+      peer: { self: 'a', state: () => state },
+      post: ({ event }: { event: { type: string } }) => actions.push(`${now} ${event.type}`),
+    },
     clock: { mono: () => now },
     log: { warn: () => {} },
     link: {
@@ -82,5 +85,5 @@ test('the replica on a stalled volume is killed after its stop grace, and only t
     starting: new Set(['db.0']),
   } as never);
   for (; now <= 6000; now += 1000) reconciler.run();
-  expect(actions).toEqual(['5000 kill db.0.1.1.1', '6000 close']);
+  expect(actions).toEqual(['5000 killing', '5000 kill db.0.1.1.1', '6000 close']);
 });

@@ -40,6 +40,8 @@ import {
   withCopiedBytes,
 } from './space.ts';
 import { isWithin } from '#model/host-access.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
+import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import { isDirectoryIn } from '../docker/container-files.ts';
 import { findOtherUsers } from './other-users.ts';
 
@@ -175,7 +177,7 @@ export async function planAdoption(
     imageIds: Object.fromEntries(
       containers.filter(({ isImageGone }) => !isImageGone).map(({ service, container }) => [service, container.Image]),
     ),
-    keepStopped: notToStart(prepared, containers, flags.all === true),
+    keepStopped: notToStart(prepared, containers, flags.all === true, version),
     ...(fates.some(({ as, bind }) => (as === 'host' || as === 'pinned') && bind.isWritten) && { bindsOn: peer.id }),
   };
   // A group's member has no holder of its own, so it needs its devices only if it starts.
@@ -331,8 +333,16 @@ function networksToJoin({ model }: Project, strangers: readonly Docker.Container
   );
 }
 
-/** Lists the tasks that stay stopped: neither they nor a dependant runs under Docker. Without `--all`, a stopped project starts. */
-function notToStart({ draft }: Prepared, containers: readonly ServiceContainer[], isAll: boolean): string[] {
+/**
+ * Lists the tasks that stay stopped: neither they nor a dependant runs under Docker. A dependency that has exited with 0 does not run again.
+ * Without `--all`, a stopped project starts.
+ */
+function notToStart(
+  { draft }: Prepared,
+  containers: readonly ServiceContainer[],
+  isAll: boolean,
+  version: number,
+): string[] {
   const specs = draft.tasks.map(({ spec }) => spec);
   const started = new Set(
     specs.filter((spec) =>
@@ -340,9 +350,21 @@ function notToStart({ draft }: Prepared, containers: readonly ServiceContainer[]
     ),
   );
   if (started.size === 0 && !isAll) return [];
+  const hasCompleted = (spec: TaskSpec): boolean => {
+    const states = containers.flatMap(({ service, container }) => (service === spec.service ? container.State : []));
+    // One with volumes of its own has to start, because it ends only with their last backup.
+    return (
+      spec.backup === undefined &&
+      states.length > 0 &&
+      states.every(({ Status, ExitCode }) => Status === 'exited' && ExitCode === 0)
+    );
+  };
   // The set grows while it is walked.
   for (const { group, dependsOn = [] } of started)
-    for (const other of specs)
-      if (other.name === group || dependsOn.some(({ task }) => task === other.name)) started.add(other);
+    for (const other of specs) {
+      const dependency = dependsOn.find(({ task }) => task === other.name);
+      const isMet = dependency?.condition !== 'healthy' && hasCompleted(other) && version >= DOCKER_RESTARTS_VERSION;
+      if (other.name === group || (dependency !== undefined && !isMet)) started.add(other);
+    }
   return specs.filter((spec) => !started.has(spec)).map(({ name }) => name);
 }

@@ -12,8 +12,6 @@ import { holdsDatabase } from '#features/data/live-folders/client.ts';
 // Differences from Docker that are no mistake in the file, and would otherwise show only later. Each is said once, when its
 // service is created.
 
-const hasNoPolicy = ({ restart, deploy }: Service): boolean => !restart && deploy?.restart_policy === undefined;
-
 export function printNotices(project: Project, draft: StackDraft, steps: DeployView['steps']): void {
   const created = steps.flatMap(({ task, action }) => (action === 'create' ? task : []));
   for (const text of describeNotices(project, draft, created)) note(escapeLine(`unlike Docker: ${text}`));
@@ -21,10 +19,10 @@ export function printNotices(project: Project, draft: StackDraft, steps: DeployV
 
 export function describeNotices(project: Project, draft: StackDraft, tasks: readonly string[]): string[] {
   const created = draft.tasks.filter(({ spec }) => tasks.includes(spec.name));
-  const servicesWhere = (applies: (service: Service, policy: string, hasCheck: boolean) => boolean): string[] =>
-    created.flatMap(({ spec: { service: name = '', restart, healthCheck } }) => {
+  const servicesWhere = (applies: (service: Service) => boolean): string[] =>
+    created.flatMap(({ spec: { service: name = '' } }) => {
       const service = project.services.get(name);
-      return service && applies(service, restart.policy, healthCheck !== undefined) ? name : [];
+      return service && applies(service) ? name : [];
     });
   const binds = draft.holdings
     .filter(({ task }) => created.some(({ spec }) => spec.name === task))
@@ -48,14 +46,6 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
   const notices: [subjects: readonly string[], text: string][] = [
     [binds, 'copied, not mounted live; up or restart delivers edits, and nothing is written back'],
     ...offers,
-    [
-      servicesWhere((service, policy) => hasNoPolicy(service) && policy !== 'no'),
-      'restarted after a failure, unless you set restart: "no"',
-    ],
-    [
-      servicesWhere((_, __, hasCheck) => hasCheck),
-      'stopped when a health check that has passed starts to fail; the restart policy then applies',
-    ],
     [
       attachedWith(({ address }) => address),
       "the fixed address answers only for tasks in its network, and is not on the container's interface; connections come from the cluster's range (task-org network status), so allow that wherever the subnet is allowed",

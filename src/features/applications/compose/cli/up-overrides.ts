@@ -20,9 +20,8 @@ export function applyUpFlags({ services }: Pick<Project, 'services'>, flags: UpF
     if (service.deploy) service.deploy.replicas = Number(count);
   }
   if (!stopsOnExit(flags)) return;
-  // The exit is the result, so it must lead neither to our default restart nor to a rollback.
+  // The exit is the result, so it must not lead to a rollback.
   for (const service of services.values()) {
-    service.restart ||= 'no';
     service.deploy = {
       ...service.deploy,
       update_config: { failure_action: 'continue', ...service.deploy?.update_config },

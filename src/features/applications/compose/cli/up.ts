@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { requiredJobsOf } from '#model/task-stack.ts';
 import { warnAndAsk } from '#terminal/history-loss.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { allowNeeds } from '#features/applications/host-access/client.ts';
@@ -166,6 +167,7 @@ export async function up(
     await waitForStack(client, project.name, names, {
       healthy: flags.wait === true,
       mayExit: isAttached,
+      jobs: draft.tasks.flatMap(({ spec }) => requiredJobsOf(spec)),
       quietPull: flags.quietPull,
       sharesTerminal: stopsOnExit(flags),
       timeoutMs,

@@ -34,6 +34,8 @@ interface WaitOptions {
   readonly healthy?: boolean;
   /** A service that has exited fails the wait only if another one needs it. */
   readonly mayExit?: boolean;
+  /** Tasks that others wait for to complete. They are awaited also if those others run already. */
+  readonly jobs?: readonly string[];
   readonly quietPull?: boolean | undefined;
   /** The caller prints meanwhile, so lines cannot be updated in place. */
   readonly sharesTerminal?: boolean;
@@ -104,7 +106,7 @@ export async function waitForStack(
   client: ApiClient,
   stack: string,
   names: readonly string[],
-  { healthy = false, mayExit = false, quietPull, sharesTerminal, timeoutMs, steps = [] }: WaitOptions = {},
+  { healthy = false, mayExit = false, jobs = [], quietPull, sharesTerminal, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
   let healthySince: number | undefined;
@@ -134,9 +136,11 @@ export async function waitForStack(
     checkHooks(tasks, steps);
     checkHealth(tasks, healthy);
     const unhealthy = tasks.filter(({ progress }) => progress === 'unhealthy');
-    const open = tasks.filter(
-      ({ progress }) => !['ready', 'unhealthy'].includes(progress) && (healthy || progress !== 'started'),
-    );
+    const isUp = ({ progress }: ServiceView): boolean =>
+      progress === 'ready' || progress === 'unhealthy' || (progress === 'started' && !healthy);
+    const isUnfinishedJob = ({ name, slots }: ServiceView): boolean =>
+      jobs.includes(name) && slots.some(({ state }) => state !== 'finished');
+    const open = tasks.filter((task) => !isUp(task) || isUnfinishedJob(task));
     const hasExited = ({ progress }: ServiceView): boolean => progress === 'failed' || progress === 'stopped';
     const first = open.find((task) => !recovering.includes(task) && (!mayExit || !hasExited(task)));
     if (first === undefined && recovering.length > 0) {

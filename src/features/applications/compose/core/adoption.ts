@@ -4,11 +4,15 @@ import { discardVolume, replicatedVolumes } from '#core/state/replicated-volumes
 import { type Refusal, refused } from '#core/state/results.ts';
 import { createHash, stableText } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { putTask } from '#core/state/change.ts';
+import { taskNamed } from '#core/state/task-named.ts';
 import { dataSetOf } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed, NodeIdSchema, Str } from '#model/record-schemas.ts';
 import { isReproducible } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import { stackTasks } from '../model.ts';
 import { volumesOnlySpec } from './volume-holds.ts';
 
@@ -77,4 +81,23 @@ export function applyAdoption(change: Change, stack: string, step: AdoptionStep,
     const [set, holder] = [dataSetOf(name, 0), holderChoice(choices, name)?.node ?? node];
     if (replicatedVolumes.get(state, set)?.inSync.includes(holder) === false) discardVolume(change, set);
   }
+}
+
+/** An adoption asks not to start a dependency of the tasks that it starts only if that had exited with 0. */
+export function completedUnderDocker(
+  state: ClusterState,
+  specs: readonly TaskSpec[],
+  keepStopped: readonly string[] = [],
+): string[] {
+  if (!clusterSupports(state, DOCKER_RESTARTS_VERSION)) return [];
+  const needed = specs.flatMap(({ name, dependsOn = [] }) => (keepStopped.includes(name) ? [] : dependsOn));
+  return keepStopped.filter((name) => needed.some(({ task }) => task === name));
+}
+
+/** Ends a service before its first start. Unlike a stopped one, it lets its dependents start, and runs when it changes. */
+export function markFinished(change: Change, name: string): void {
+  const task = taskNamed(change.state, name);
+  if (task === undefined) return;
+  const state = { kind: 'finished', node: change.by, exitCode: 0, error: '', at: change.at } as const;
+  putTask(change, task, { ...task, slots: task.slots.map((slot) => ({ ...slot, state })) });
 }

@@ -12,10 +12,12 @@ import type { Command, CommandMeta } from '#model/commands.ts';
 import { wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
-import type { TaskRecord } from '#model/records.ts';
+import { hasEnded, type TaskRecord } from '#model/records.ts';
 import { submissionId } from '#model/submission-id.ts';
 import { TaskSpec } from '#model/task-spec.ts';
+import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import { applyTransfer, Transfer, transferRefusal } from '#features/data/project-volumes/core.ts';
+import { keepsReplicas } from '#features/applications/rolling-updates/model.ts';
 import {
   DeploymentId,
   RevisionStep,
@@ -28,11 +30,11 @@ import {
   stackTasks,
   stagedParts,
 } from '../model.ts';
-import { AdoptionStep, adoptionRefusal, applyAdoption } from './adoption.ts';
+import { AdoptionStep, adoptionRefusal, applyAdoption, completedUnderDocker, markFinished } from './adoption.ts';
 import { addRevision, closeRevision, presentRevision, revisionRefusal } from './revisions.ts';
 import { dataOwnersAfter } from './removal.ts';
 import { enforcesNetworks } from './stack-networks.ts';
-import { type Deployment, type PlanStep, planDeployment } from './plan.ts';
+import { type Deployment, hasExitedReplicas, type PlanStep, planDeployment } from './plan.ts';
 
 // A stack changes in one log entry. Specs that do not fit in it are staged first, and staged parts have no effect by themselves.
 
@@ -120,12 +122,18 @@ export const deployStack = defineCommand({
     if (adoption !== undefined) applyAdoption(change, name, adoption, plan.specs);
     const enforces = enforcesNetworks(change.state, name);
     const keepFiles = !body.recreate && clusterSupports(change.state, 9);
+    const completed = adoption === undefined ? [] : completedUnderDocker(change.state, plan.specs, keepStopped);
     for (const step of plan.steps) {
-      const staysStopped = keepStopped?.includes(step.spec.name);
+      const hasCompleted = completed.includes(step.spec.name);
+      const staysStopped = keepStopped?.includes(step.spec.name) === true && !hasCompleted;
       // An update would run ended replicas again.
-      if (staysStopped && step.action === 'update') markStopped(change, step.spec.name);
-      carryOut({ ...change, isChecked: true }, step, keepFiles, staysStopped);
+      const amends = step.action === 'update' && isAmendment(change.state, step.task, step.spec);
+      if (staysStopped && step.action === 'update' && !(amends && hasEnded(step.task)))
+        markStopped(change, step.spec.name);
+      const restart = step.action === 'restart' || (amends && (body.recreate || hasExitedReplicas(step.task)));
+      carryOut({ ...change, isChecked: true }, step, { keepFiles, staysStopped, restart });
       if (staysStopped && step.action === 'create') markStopped(change, step.spec.name);
+      if (hasCompleted && step.spec.backup === undefined) markFinished(change, step.spec.name);
       if (body.graceMs !== undefined) orderGrace(change, step, body.graceMs);
     }
     const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
@@ -167,6 +175,12 @@ function markStopped(change: Change, name: string): void {
   putTask(change, task, { ...task, desired: 'stopped', slots });
 }
 
+/** Whether the update by itself neither replaces running replicas nor starts ended ones. */
+const isAmendment = (state: ClusterState, task: TaskRecord, spec: TaskSpec): boolean =>
+  clusterSupports(state, DOCKER_RESTARTS_VERSION) &&
+  task.spec.replicas === spec.replicas &&
+  keepsReplicas(state, task.spec, spec);
+
 function orderGrace(change: Change, step: PlanStep, graceMs: number): void {
   const task = step.task && change.state.tasks.get(step.task.id);
   if (task !== undefined && task.specVersion !== step.task?.specVersion)
@@ -174,7 +188,11 @@ function orderGrace(change: Change, step: PlanStep, graceMs: number): void {
 }
 
 /** The plan has ruled out every refusal of these commands. */
-function carryOut(change: Change, { action, task, spec }: PlanStep, keepFiles: boolean, staysStopped = false): void {
+function carryOut(
+  change: Change,
+  { action, task, spec }: PlanStep,
+  { keepFiles, staysStopped, restart }: Readonly<Record<'keepFiles' | 'staysStopped' | 'restart', boolean>>,
+): void {
   const meta = { by: change.by, at: change.at };
   if (action === 'create') {
     const nonce = `stack.${change.index}`;
@@ -188,7 +206,7 @@ function carryOut(change: Change, { action, task, spec }: PlanStep, keepFiles: b
   if (action === 'remove' || action === 'unchanged') return;
   if (action === 'update') taskUpdate(change, { type: 'task.update', ...target, spec });
   if (staysStopped) return;
-  if (action === 'update' && task.desired === 'stopped') {
+  if (action === 'update' && (task.desired === 'stopped' || restart)) {
     // One command records one decision per task: here, the start.
     const updated = change.state.tasks.get(task.id) as TaskRecord;
     putTask(change, updated, {
@@ -200,7 +218,7 @@ function carryOut(change: Change, { action, task, spec }: PlanStep, keepFiles: b
     type: 'task.desire',
     ...target,
     desired: 'running',
-    restart: action === 'restart',
+    restart,
     ...(keepFiles && { keepFiles }),
   });
 }

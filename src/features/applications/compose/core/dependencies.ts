@@ -5,7 +5,7 @@ import { isLeftUnhealthy } from '#model/first-check.ts';
 import { sameGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
-import type { Dependency } from '#model/task-stack.ts';
+import { type Dependency, isService } from '#model/task-stack.ts';
 import { runsCurrentSpec, taskAt } from '#model/task-update.ts';
 import { hasFailedPreStart } from '#core/state/pre-start.ts';
 import { taskNamed } from '#core/state/task-named.ts';
@@ -93,28 +93,56 @@ export function meets(
   );
 }
 
+/** How long a start after a failover waits for a dependency that is starting on a live machine. */
+const STARTING_WAIT_MS = 300_000;
+/** How long it waits for one that has no live machine. A failover gives it one well within this time. */
+const UNPLACED_WAIT_MS = 20_000;
+
+export interface Start {
+  readonly slot: number;
+  /** `crash`: its restart policy starts it. `interruption`: its engine or machine restarted, or a caretaker revives it. */
+  readonly after: 'crash' | 'interruption' | undefined;
+  readonly waitedMs: number;
+  /** The reports of live machines only. */
+  readonly facts: Facts;
+}
+
 /**
- * What a start of this slot waits for. Once it has moved or crashed, only jobs count: a failover must not be delayed, but neither
- * may it skip a migration that has yet to succeed.
+ * What a start waits for. An ordered start waits for every dependency. After a failover or an interruption, a service waits a limited
+ * time for those that are on their way, and after a crash for none. No start skips a migration that has yet to succeed.
  */
 export function dependenciesToAwait(
   state: ClusterState,
   task: TaskRecord,
-  slot: number,
   declared: readonly Dependency[],
-  isRecovery: boolean,
+  start: Start,
 ): readonly Dependency[] {
-  const order = task.decisions.findLastIndex(
-    ({ what }) => what === 'accepted' || what === 'updated' || what === 'restarted',
-  );
+  const order = lastOrder(task);
   const { noDeps } = stacks.get(state, task.spec.stack ?? '') ?? {};
   const isAlone = noDeps !== undefined && noDeps.index === task.decisions[order]?.index;
   const all = isAlone ? declared.filter((one) => noDeps.tasks.includes(one.task)) : declared;
-  const hasMoved = task.decisions
-    .slice(order + 1)
-    .some((decision) => decision.slot === slot && decision.what === 'closed');
   // `compose rm` may have removed a dependency since the deployment.
   const isRestart = task.decisions[order]?.what === 'restarted';
-  if (order >= 0 && !hasMoved && !isRecovery) return all.filter((one) => !isRestart || holdsUpRestart(state, one));
-  return all.filter(({ task: name, condition }) => condition === 'completed' && state.taskNames.has(name));
+  if (order >= 0 && !hasMoved(task, start.slot) && start.after === undefined)
+    return all.filter((one) => !isRestart || holdsUpRestart(state, one));
+  return all.filter(({ task: name, condition = 'started' }) => {
+    const other = taskNamed(state, name);
+    if (other === undefined) return false;
+    if (condition === 'completed') return other.hasCompleted !== true;
+    return isService(task.spec) && start.after !== 'crash' && isOnItsWay(other, condition, start);
+  });
 }
+
+function isOnItsWay(task: TaskRecord, condition: keyof typeof GOALS, { facts, waitedMs }: Start): boolean {
+  if (obstacleOf(facts, task, condition) !== undefined) return false;
+  const isPlaced = task.slots.some(({ state }) => state.kind === 'assigned' && facts.has(state.node));
+  return waitedMs < (isPlaced ? STARTING_WAIT_MS : UNPLACED_WAIT_MS);
+}
+
+/** The position of the last decision that ordered the task to run, or -1 if its history no longer has one. */
+const lastOrder = ({ decisions }: TaskRecord): number =>
+  decisions.findLastIndex(({ what }) => what === 'accepted' || what === 'updated' || what === 'restarted');
+
+/** Whether the slot has been taken from a machine since the task was last ordered to run. */
+export const hasMoved = (task: TaskRecord, slot: number): boolean =>
+  task.decisions.slice(lastOrder(task) + 1).some((decision) => decision.slot === slot && decision.what === 'closed');

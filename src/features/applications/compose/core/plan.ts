@@ -7,14 +7,15 @@ import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { replacesImage } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
-import type { TaskRecord } from '#model/records.ts';
+import { hasEnded, type TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { inheritReplicas } from '#model/task-stack.ts';
+import { DOCKER_RESTARTS_VERSION, inheritReplicas } from '#model/task-stack.ts';
 import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { featureRefusal } from '#core/state/descriptors.ts';
 import { logIndex, nodeId, taskId, wallMs } from '#model/ids.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { sameReplicas } from '#features/applications/rolling-updates/model.ts';
+import { keepsReplicas, sameReplicas } from '#features/applications/rolling-updates/model.ts';
 
 // What a deployment changes. `up --dry-run` prints this plan, and the state machine carries out the same one.
 
@@ -47,8 +48,10 @@ export function planDeployment(
   const refusal = checkNames(state, deployment) ?? checkLimits(state, deployment);
   if (refusal !== undefined) return refusal;
   const direct = deployment.specs.map((spec) => planService(state, spec, deployment));
+  const isAsDocker = clusterSupports(state, DOCKER_RESTARTS_VERSION);
   const isReplaced = ({ action, changed, task, spec }: PlanStep): boolean =>
     action !== 'unchanged' &&
+    !(isAsDocker && task && keepsContainer(state, { action, task, spec }, deployment)) &&
     !(
       changed.length > 0 &&
       changed.every(
@@ -69,6 +72,16 @@ export function planDeployment(
     .map((task): PlanStep => ({ action: 'remove', task, spec: task.spec, changed: [] }));
   const all = [...removals, ...steps];
   return checkFeatures(withoutVolumesOf(state, deployment.holders), all) ?? { ok: true, steps: all };
+}
+
+/** Whether the step at most starts an exited container again, or changes its policies. Its dependents then keep running. */
+function keepsContainer(
+  state: ClusterState,
+  { action, task, spec }: Pick<PlanStep, 'action' | 'spec'> & { readonly task: TaskRecord },
+  { recreate }: Deployment,
+): boolean {
+  if (recreate || task.desired === 'stopped') return false;
+  return action === 'restart' ? hasEnded(task) : keepsReplicas(state, task.spec, spec);
 }
 
 /** The replicated volumes of these tasks are discarded before any task changes. */
@@ -115,6 +128,14 @@ export const draftTask = (spec: TaskSpec, task: TaskRecord | undefined): TaskRec
   spec,
 });
 
+const hasFinished = ({ slots }: TaskRecord): boolean =>
+  slots.length > 0 && slots.every((slot) => slot.state.kind === 'finished');
+
+const hasFailed = ({ slots }: TaskRecord): boolean => slots.some((slot) => slot.state.kind === 'failed');
+
+/** Whether a deployment starts the task again although its containers stay the same. */
+export const hasExitedReplicas = (task: TaskRecord): boolean => hasFinished(task) || hasFailed(task);
+
 function planService(
   state: ClusterState,
   proposed: TaskSpec,
@@ -131,16 +152,15 @@ function planService(
     .sort();
   if (changed.length > 0) return { action: 'update', task, spec, changed };
   if (keepStopped?.includes(spec.name)) return { action: 'unchanged', task, spec, changed };
-  const isJob = specs.some(({ dependsOn }) =>
-    dependsOn?.some((one) => one.task === spec.name && one.condition === 'completed'),
-  );
-  const hasExited = !isJob && task.slots.length > 0 && task.slots.every((slot) => slot.state.kind === 'finished');
+  const runsOnlyWhenChanged =
+    !clusterSupports(state, DOCKER_RESTARTS_VERSION) &&
+    specs.some(({ dependsOn }) => dependsOn?.some((one) => one.task === spec.name && one.condition === 'completed'));
+  const hasExited = !runsOnlyWhenChanged && hasFinished(task);
   const isStoppedFirst =
     task.desired === 'running' &&
     holders.includes(spec.group ?? spec.name) &&
     task.slots.some((slot) => slot.state.kind !== 'finished');
-  if (recreate || hasExited || isStoppedFirst || task.slots.some((slot) => slot.state.kind === 'failed'))
-    return { action: 'restart', task, spec, changed };
+  if (recreate || hasExited || isStoppedFirst || hasFailed(task)) return { action: 'restart', task, spec, changed };
   return { action: task.desired === 'stopped' ? 'start' : 'unchanged', task, spec, changed };
 }
 

@@ -211,9 +211,11 @@ const nestedSettings = struct({
   mounts: (value, at) => mapOf(oneOf(...MOUNT_KINDS))(value ?? {}, at),
   onNodeLoss: anything,
   onPartition: anything,
+  onUnhealthy: anything,
   priority: anything,
   publishOn: anything,
   replication: anything,
+  restart: anything,
   socketView: anything,
   update: anything,
 });

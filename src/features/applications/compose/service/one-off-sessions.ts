@@ -15,6 +15,7 @@ import { decodeFrames, encodeError, encodeFrame, FRAME } from '#services/remote/
 import type { FeatureContext } from '#features/context.ts';
 import { claimStart, oneOffStarts } from '../core/one-offs.ts';
 import { AttachMessage, TerminalSize } from '../run-schemas.ts';
+import { endWithoutStart } from './start-conditions.ts';
 
 // The machine's side of a one-off task: it starts the container at most once, and only after its client is connected.
 
@@ -67,18 +68,8 @@ export class OneOffSessions {
     return client ?? (await this.#fail(replica, 'it was not started, because no client attached to it'));
   }
 
-  async #fail({ taskId: id, slot, generation }: DesiredReplica, error: string): Promise<never> {
-    const { driver, clock } = this.#ctx;
-    const end = {
-      taskId: id,
-      slot,
-      generation,
-      outcome: 'failed',
-      exitCode: null,
-      error: error.slice(0, 1024),
-    } as const;
-    await commit(driver, 'its end', { type: 'slot.end', by: driver.peer.self, at: clock.wall(), ...end });
-    throw new TaskOrgError('runtime_failed', error);
+  #fail(replica: DesiredReplica, error: string): Promise<never> {
+    return endWithoutStart(this.#ctx, replica, { outcome: 'failed', exitCode: null, error });
   }
 
   async serve(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {

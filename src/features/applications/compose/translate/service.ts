@@ -1,6 +1,7 @@
 import { parseDurationMs } from '#model/human-units.ts';
 import { parseJson } from '#model/json.ts';
 import { isRecord } from '#model/schema-check.ts';
+import { MAX_HEALTH_RETRIES, MAX_WAIT_MS } from '#model/task-spec.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { seccompFile } from '../loader/seccomp.ts';
@@ -51,7 +52,7 @@ const CONDITIONS = {
 };
 /** Traffic goes only to healthy replicas, so the first passed check ends a failover. */
 const START_INTERVAL = '250ms';
-const MAX_RETRIES = 1000;
+const MAX_WAIT = `${MAX_WAIT_MS / 3_600_000}h`;
 
 const camelCase = (key: string): string => key.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
 const nonZero = (duration: string | undefined): string | undefined => (duration === '0s' ? undefined : duration);
@@ -61,11 +62,10 @@ function atMost<K extends string>(
   { diagnostics }: Project,
   parent: { readonly [key in NoInfer<K>]?: string },
   key: K,
-  maximum: string,
 ): string | undefined {
-  if ((parseDurationMs(parent[key]) ?? 0) <= (parseDurationMs(maximum) ?? 0)) return parent[key];
-  diagnostics.warn(diagnostics.locate(parent, key), `is reduced to ${maximum}, the maximum`);
-  return maximum;
+  if ((parseDurationMs(parent[key]) ?? 0) <= MAX_WAIT_MS) return parent[key];
+  diagnostics.warn(diagnostics.locate(parent, key), `is reduced to ${MAX_WAIT}, the maximum`);
+  return MAX_WAIT;
 }
 
 export const replicasOf = (service: Service): number => service.deploy?.replicas ?? service.scale ?? 1;
@@ -90,8 +90,8 @@ export function serviceFields(project: Project, name: string, service: Service):
     env: environmentOf(service),
     workdir: service.working_dir,
     labels: { ...deploy?.labels, ...service.labels },
-    stopGrace: atMost(project, service, 'stop_grace_period', '10m'),
-    restart: restartOf(project, name, service),
+    stopGrace: atMost(project, service, 'stop_grace_period'),
+    restart: restartOf(service),
     update: update && {
       parallelism: update.parallelism,
       delay: update.delay,
@@ -112,14 +112,17 @@ export function serviceFields(project: Project, name: string, service: Service):
 export const isAwaitedJob = (services: Project['services'], name: string): boolean =>
   [...services.values()].some(({ depends_on }) => depends_on?.[name]?.condition === 'service_completed_successfully');
 
-/** Without a policy a crashed service is restarted: after a failover it may come up before its database does. */
-function restartOf({ allServices }: Project, name: string, { deploy, restart }: Service): unknown {
+export const hasRestartPolicy = ({ deploy, restart }: Service): boolean =>
+  !!restart || deploy?.restart_policy !== undefined;
+
+/** As in Docker Compose, `restart_policy` replaces `restart`, restarts nothing without a `condition`, and has no use for `window`. */
+function restartOf({ deploy, restart }: Service): unknown {
   if (deploy?.restart_policy !== undefined) {
-    const { condition = 'any', delay, max_attempts } = deploy.restart_policy;
+    const { condition = 'none', delay, max_attempts } = deploy.restart_policy;
     const policy = condition === 'any' ? 'always' : condition === 'none' ? 'no' : condition;
     return { policy, maxAttempts: max_attempts, backoff: nonZero(delay) };
   }
-  return restart || (isAwaitedJob(allServices, name) ? 'no' : 'on-failure');
+  return restart || 'no';
 }
 
 function healthCheckOf(project: Project, { healthcheck = {} }: Service): Fields {
@@ -128,14 +131,14 @@ function healthCheckOf(project: Project, { healthcheck = {} }: Service): Fields 
   if (disable || test?.[0] === 'NONE') return { disable: true };
   // Without a test, the image's own check and timing apply.
   const dockerDefault = test?.length ? '30s' : undefined;
-  if ((healthcheck.retries ?? 0) > MAX_RETRIES)
-    diagnostics.warn(diagnostics.locate(healthcheck, 'retries'), `is reduced to ${MAX_RETRIES}, the maximum`);
+  if ((healthcheck.retries ?? 0) > MAX_HEALTH_RETRIES)
+    diagnostics.warn(diagnostics.locate(healthcheck, 'retries'), `is reduced to ${MAX_HEALTH_RETRIES}, the maximum`);
   return {
     command: test?.length ? test : undefined,
-    interval: nonZero(atMost(project, healthcheck, 'interval', '1h')) ?? dockerDefault,
-    timeout: nonZero(atMost(project, healthcheck, 'timeout', '10m')) ?? dockerDefault,
-    retries: Math.min(healthcheck.retries ?? 0, MAX_RETRIES) || undefined,
-    startPeriod: atMost(project, healthcheck, 'start_period', '1h'),
+    interval: nonZero(atMost(project, healthcheck, 'interval')) ?? dockerDefault,
+    timeout: nonZero(atMost(project, healthcheck, 'timeout')) ?? dockerDefault,
+    retries: Math.min(healthcheck.retries ?? 0, MAX_HEALTH_RETRIES) || undefined,
+    startPeriod: atMost(project, healthcheck, 'start_period'),
     startInterval: nonZero(start_interval) ?? START_INTERVAL,
   };
 }

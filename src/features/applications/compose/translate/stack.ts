@@ -13,7 +13,7 @@ import { sortMounts, withTiedReaders } from './mounts.ts';
 import { taskNameOf } from './names.ts';
 import { joinedServices, namespaceFields } from './namespaces.ts';
 import { decidingMember, replicationOf } from './replication.ts';
-import { type Fields, replicasOf, serviceFields } from './service.ts';
+import { type Fields, replicasOf, hasRestartPolicy, serviceFields } from './service.ts';
 import { checkSupport } from './support.ts';
 import { isSocketBind } from '#model/task-socket-view.ts';
 
@@ -56,6 +56,7 @@ function settingsOf({ model }: Project, service: Service, hasData: boolean): Fie
   const given = (section: Fields = {}): Fields =>
     Object.fromEntries(Object.entries(section).filter(([, value]) => value !== null));
   const { backup, ...defaults } = given(model['x-task-org']);
+  if (hasRestartPolicy(service)) delete defaults.restart;
   // A task's `group` names its owner, which `planMounts` decides. The loopback setting goes into the ports.
   const merged: Fields = { ...defaults, ...(hasData && { backup }), ...given(service['x-task-org']) };
   const { group: _group, loopbackOnEveryMachine: _loopback, mounts: _mounts, ...settings } = merged;

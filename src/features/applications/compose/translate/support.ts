@@ -64,7 +64,7 @@ const SERVICE: Rule = {
       ...works('parallelism delay monitor failure_action'),
       ...noEffect('order max_failure_ratio'),
     },
-    restart_policy: works('condition delay max_attempts'),
+    restart_policy: works('condition delay max_attempts window'),
   },
   networks: {
     '*': {

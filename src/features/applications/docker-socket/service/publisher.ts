@@ -3,11 +3,14 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { RELEASE } from '#adapters/host/own-release.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
+import { isOneShot } from '#core/state/restarts.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { taskId } from '#model/ids.ts';
 import { networksOf } from '#model/task-network.ts';
 import { viewPaths } from '#model/task-socket-view.ts';
+import { isService } from '#model/task-stack.ts';
+import { hasEnded } from '#model/records.ts';
 import { ClusterChanges, hasCaughtUp } from '#services/cluster-changes.ts';
 import { commit } from '#services/commit.ts';
 import { HelperLink } from '#services/helper-link.ts';
@@ -222,7 +225,7 @@ export class Publisher {
     const { driver, clock, log } = this.#ctx;
     const tasks = [...ids]
       .flatMap((id) => driver.peer.state().tasks.get(taskId(id)) ?? [])
-      .filter(({ desired, spec }) => desired === 'running' && viewPaths(spec).length > 0);
+      .filter((task) => task.desired === 'running' && !hasEnded(task) && viewPaths(task.spec).length > 0);
     const problems = tasks
       .slice(0, MAX_PROBLEMS)
       .map(({ spec: { name } }) => `${name} has lost its view of the cluster; it needs task-org restart ${name}`);
@@ -231,8 +234,10 @@ export class Publisher {
       this.#ctx.onHostChanged();
     }
     for (const [id, at] of this.#restartedAt) if (clock.mono() - at > RESTART_INTERVAL_MS) this.#restartedAt.delete(id);
-    for (const { id, spec } of tasks) {
-      if (spec.restart.policy === 'no' || this.#restartedAt.has(id) || driver.peer.leader() === null) continue;
+    for (const task of tasks) {
+      const { id, spec } = task;
+      const runsOnce = isService(spec) ? isOneShot(driver.peer.state(), task) : spec.restart.policy === 'no';
+      if (runsOnce || this.#restartedAt.has(id) || driver.peer.leader() === null) continue;
       this.#restartedAt.set(id, clock.mono());
       log.warn({ task: spec.name }, 'the view server was replaced; restarting a task that had its socket');
       const order = { by: driver.peer.self, at: clock.wall(), taskId: id, desired: 'running', restart: true } as const;

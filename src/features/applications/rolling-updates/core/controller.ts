@@ -97,8 +97,8 @@ function judgeReplica(view: View, slot: number): UpdateCheck {
     const steadyMs = elapsed(`healthy ${slot} ${fact.generation.g} ${fact.restarts}`);
     if (!rollout.batch.includes(slot) || steadyMs >= policy.monitorMs) return 'passed';
   }
-  const isUnhealthy =
-    fact?.health === 'unhealthy' && (!outlastsFirstCheck(task.spec) || (fact.hasServed && !isLeftUnhealthy(fact)));
+  const hasTurnedUnhealthy = fact?.cause?.kind === 'unhealthy' || (fact?.hasServed && !isLeftUnhealthy(fact));
+  const isUnhealthy = fact?.health === 'unhealthy' && (!outlastsFirstCheck(task.spec) || hasTurnedUnhealthy);
   const isFailing = fact?.state === 'backoff' || fact?.state === 'failed' || isUnhealthy;
   const hasFailedChecks = isUnhealthy || cause?.kind === 'unhealthy';
   if (isFailing && (hasFailedChecks || elapsed(`failing ${slot}`) >= FAILURE_GRACE_MS))

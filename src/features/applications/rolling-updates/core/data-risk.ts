@@ -29,6 +29,7 @@ const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   'preStop',
   'macAddress',
   ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs', 'oomScoreAdj'] as const),
+  'onUnhealthy',
   ...(['replicas', 'mode', 'maxReplicasPerNode', 'constraints', 'priority', 'onPartition', 'onNodeLoss'] as const),
   ...(['backup', 'noBackup', 'replication', 'noReplication', 'imagePins', 'domains', 'publishOn', 'runsWith'] as const),
 ]);

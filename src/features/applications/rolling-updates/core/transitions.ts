@@ -5,7 +5,7 @@ import { replacesImage } from '#model/image-pin.ts';
 import type { HeldVersion, TaskRecord, UpdateStatus } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { nextSpecVersion, taskAt } from '#model/task-update.ts';
-import { heldSlots, histories, type Rollout, rollouts, sameReplicas } from '../model.ts';
+import { heldSlots, histories, type Rollout, keepsReplicas, rollouts } from '../model.ts';
 import { addRevision, dataSetAt, deleteHistory, disownBackup, keepBackup, revisionOf } from './history.ts';
 import { mayHaveChangedData } from './recovery.ts';
 
@@ -31,7 +31,7 @@ function begin(change: Change, before: TaskRecord, after: TaskRecord): TaskRecor
   const { id, spec } = after;
   // The holder of an adoption is no version of the service, so nothing may return to it.
   if (before.spec.volumesOnly) return after;
-  if (sameReplicas(before.spec, spec)) {
+  if (keepsReplicas(change.state, before.spec, spec)) {
     const slots = before.spec.replicas === spec.replicas ? before.slots : after.slots;
     return { ...after, slots, specVersion: before.specVersion, amended: true };
   }
@@ -43,7 +43,7 @@ function begin(change: Change, before: TaskRecord, after: TaskRecord): TaskRecor
     { specVersion: before.specVersion, spec: before.spec, slots: all.filter((slot) => !alreadyHeld.includes(slot)) },
   ];
   // Going back to a version that some slots still run leaves those replicas alone.
-  const resumed = versions.find((one) => sameReplicas(one.spec, spec));
+  const resumed = versions.find((one) => keepsReplicas(change.state, one.spec, spec));
   const { specVersion } = resumed ?? after;
   const held = versions.filter((one) => one !== resumed && one.slots.length > 0);
   const update = { revision: revisionOf(before) + 1, status: 'updating', message: '' } as const;

@@ -137,7 +137,7 @@ export const beginEdit = defineCommand({
     if (active !== undefined) return UNDER_WAY;
     const plan = checkDeployment(state, deployment);
     if (!plan.ok) return plan;
-    if (!plan.steps.some(changesContainers)) {
+    if (!plan.steps.some((step) => changesContainers(state, step))) {
       const idle = servicesOf(state, stack).filter((task) => !isActive(task));
       return deployStack.apply(change, { ...deployment, keepStopped: idle.map(({ spec }) => spec.name) });
     }

@@ -10,6 +10,7 @@ import type { ImagePin } from '#model/image-pin.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import {
   checkDeployment,
   type DeployBody,
@@ -21,7 +22,7 @@ import {
 } from '#features/applications/compose/core.ts';
 import { stacks } from '#features/applications/compose/model.ts';
 import { markRevisionFailed, revisionOf } from '#features/applications/rolling-updates/core.ts';
-import { sameReplicas } from '#features/applications/rolling-updates/model.ts';
+import { keepsReplicas } from '#features/applications/rolling-updates/model.ts';
 import { hasSecret } from '#features/applications/secrets/model.ts';
 import { portsCollide } from '#features/network/service-network/core.ts';
 import { activeUpdates, type Edit, earlierSpecs, editedSpecs, RETRIES_VERSION, type Update } from '../model.ts';
@@ -52,8 +53,8 @@ export const editedTasks = (state: ClusterState, stack: string): TaskRecord[] =>
   specsIn(editedSpecs, state, stack).map((spec) => draftTask(spec, taskNamed(state, spec.name)));
 
 /** Whether the step starts another container, or removes one. Other steps, such as a new backup policy, need no update. */
-export const changesContainers = ({ action, task, spec }: PlanStep): boolean =>
-  action === 'create' || action === 'remove' || (action === 'update' && !sameReplicas(task.spec, spec));
+export const changesContainers = (state: ClusterState, { action, task, spec }: PlanStep): boolean =>
+  action === 'create' || action === 'remove' || (action === 'update' && !keepsReplicas(state, task.spec, spec));
 
 /** Keeps a deployment for its update. */
 export function stageEdit(
@@ -107,9 +108,10 @@ function deploymentOf(
 ): DeployBody {
   const present = servicesOf(state, stack).filter(({ spec }) => !head.remove.includes(spec.name));
   const unchanged = present.filter(({ spec }) => !specs.some(({ name }) => name === spec.name));
-  const keepStopped = present.filter(
-    (task) => task.desired === 'stopped' || (unchanged.includes(task) && hasEnded(task)),
-  );
+  const keepsContainers = (task: TaskRecord): boolean =>
+    unchanged.includes(task) ||
+    (clusterSupports(state, DOCKER_RESTARTS_VERSION) && specs.some((spec) => keepsReplicas(state, task.spec, spec)));
+  const keepStopped = present.filter((task) => task.desired === 'stopped' || (keepsContainers(task) && hasEnded(task)));
   return {
     ...{ ...head, name: stack, id: `update.${index}`, parts: 0, recreate: false },
     // The unchanged specs are there for `depends_on.restart`.
@@ -206,7 +208,7 @@ export function planUndo(
     apply: () => {
       closedStacks.delete(change, stack);
       for (const step of plan.steps)
-        if (step.action === 'update' && changesContainers(step)) markRevisionFailed(change, step.task, reason);
+        if (step.action === 'update' && changesContainers(state, step)) markRevisionFailed(change, step.task, reason);
       deployStack.apply(change, body);
     },
   };

@@ -7,6 +7,8 @@ import { whyBoundToMachine } from '#core/scheduling/machine-bound.ts';
 import { NOMINAL_CORES, neededOn, roomLeftOn, roomOf } from '#core/scheduling/room.ts';
 import type { Candidate } from '#core/scheduling/types.ts';
 import { membersOf } from '#core/state/groups.ts';
+import { isOneShot } from '#core/state/restarts.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { type NodeId, taskId } from '#model/ids.ts';
 import { type Amount, NO_NEED, needOfTasks } from '#model/needs.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -22,12 +24,12 @@ export interface PlannedMove {
   readonly to: NodeId;
 }
 
-/** A move must lose neither data nor the progress of a run. Compose services run for ever whatever their restart policy. */
-function isMovable(task: TaskRecord): boolean {
+/** A move must lose neither data nor the progress of a run. Most Compose services run for ever, whatever their restart policy. */
+function isMovable(state: ClusterState, task: TaskRecord): boolean {
   const { spec } = task;
   if (task.rollout !== undefined || spec.mode === 'global' || spec.cpuset !== undefined) return false;
   if (spec.restart.policy !== 'always' && spec.stack === undefined) return false;
-  return whyBoundToMachine(task) === undefined;
+  return whyBoundToMachine(task) === undefined && !isOneShot(state, task);
 }
 
 /** The larger share of its memory and of its cores that a machine's replicas need, with `count` more that need `added`. */
@@ -76,7 +78,11 @@ export function planRebalance(now: ClusterView, options: RebalanceOptions = {}):
   const { state } = now;
   const moved = new Set(options.earlier?.map(({ task, slot }) => slotText({ taskId: task.id, slot })));
   let replicas = [...state.tasks.values()]
-    .filter((task) => task.spec.group === undefined && [task, ...membersOf(state, task.spec.name)].every(isMovable))
+    .filter(
+      (task) =>
+        task.spec.group === undefined &&
+        [task, ...membersOf(state, task.spec.name)].every((one) => isMovable(state, one)),
+    )
     .sort((a, b) => Number(!!a.spec.backup) - Number(!!b.spec.backup) || a.acceptedIndex - b.acceptedIndex)
     .flatMap((task) =>
       task.slots.flatMap(({ slot, state: at }): Replica | [] =>

@@ -1,5 +1,6 @@
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { isExitedService } from '#core/state/restarts.ts';
 import { type BackupRecord, dataSetOf, partsOfDataSet, volumesAmong } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
@@ -92,7 +93,7 @@ export async function restoreMoved(
     return await replaceData(ctx, {
       what: `restore of ${id}`,
       kind: 'restore',
-      stop: [targets],
+      stop: [targets.filter((task) => !isExitedService(task))],
       sets,
       targets: grafts,
       isWhole: true,

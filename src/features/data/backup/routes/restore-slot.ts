@@ -1,4 +1,5 @@
 import type { BackupRecord } from '#model/backups.ts';
+import { isExitedService } from '#core/state/restarts.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { type ApiContext, metaOf } from '#services/api/context.ts';
@@ -13,7 +14,7 @@ export async function restoreSlot(
   { root }: BackupRecord,
   mayStop: boolean,
 ): Promise<RestoreView> {
-  const tasks = task === undefined ? [] : [task];
+  const tasks = task === undefined || isExitedService(task) ? [] : [task];
   const restarted = checkStop(tasks, mayStop);
   const { items, ...rest } = await replaceData(ctx, {
     what: `restore of ${id}`,

@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { sameValue } from '#core/state/stable.ts';
+import { isExitedService } from '#core/state/restarts.ts';
 import { newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { type FieldIssue, TaskOrgError } from '#model/errors.ts';
@@ -56,12 +57,18 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
     ),
     async (request): Promise<ConvertView> => {
       const named = findTask(peer, request.params.task);
-      const { id, spec: before } = groupOwner(peer.state(), named.spec) ?? named;
+      const task = groupOwner(peer.state(), named.spec) ?? named;
+      const { id, spec: before } = task;
       const spec = convertedSpec(ctx, before, request.body);
       const { name, replication } = spec;
       const converts = (before.replication === undefined) !== (replication === undefined);
       const action = converts ? 'convert' : sameValue(before, spec) ? 'unchanged' : 'adjust';
       const space = request.query.dryRun ? await planSpace(ctx, [{ before, spec }]) : [];
+      // The update would run a service again that has exited, unless it is stopped.
+      if (converts && isExitedService(task) && request.query.dryRun !== true) {
+        const stop = { type: 'task.desire', taskId: id, desired: 'stopped', restart: false } as const;
+        await commitAndApply(ctx, `replication of ${name}`, { ...stop, ...metaOf(ctx) });
+      }
       if (action !== 'unchanged' && request.query.dryRun !== true)
         await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...metaOf(ctx), taskId: id, spec });
       const warnings = replicationWarnings(peer, spec);

@@ -12,6 +12,7 @@ import type { ReplicationContext } from './context.ts';
 import { createDamageReporter } from './damage-reports.ts';
 import { Restarts } from './restarts.ts';
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
+import { killReplica } from './kill-replica.ts';
 
 // Brings this machine's mounts in line with the records. Level-triggered, and only ever run on records that have been current.
 
@@ -139,7 +140,7 @@ export class MountReconciler {
       const replica = parseReplicaId(replicaId);
       if (replica === undefined || !users.has(replica.taskId)) continue;
       const isMember = driver.peer.state().tasks.get(replica.taskId)?.spec.group !== undefined;
-      if (isMember || replica.slot === partsOfDataSet(set).slot) supervisor.deadline(replicaId, undefined);
+      if (isMember || replica.slot === partsOfDataSet(set).slot) killReplica(this.#ctx, replicaId);
     }
   }
 

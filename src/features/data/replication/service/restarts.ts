@@ -8,6 +8,7 @@ import type { VolumeStatus } from '#model/volume-status.ts';
 import { assignedTo, noteRestart } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
+import { killReplica } from './kill-replica.ts';
 
 // Restarts a task whose volume has stopped working, where a new mount cures that.
 
@@ -85,13 +86,13 @@ export class Restarts {
 
   /** False if no replica of the slot runs here. */
   #kill(set: DataSetId): boolean {
-    const { driver, supervisor } = this.#ctx;
+    const { driver } = this.#ctx;
     const owner = ownerOf(driver.peer.state(), set);
     const isOwners = (replica: { taskId: TaskId; slot: number } | undefined): boolean =>
       replica !== undefined && replica.taskId === owner?.task.id && replica.slot === owner.slot.slot;
     if (!driver.peer.replicas().some((replica) => isOwners(replica) && replica.state === 'running')) return false;
-    for (const replicaId of supervisor.registered().keys())
-      if (isOwners(parseReplicaId(replicaId))) supervisor.deadline(replicaId, undefined);
+    for (const replicaId of this.#ctx.supervisor.registered().keys())
+      if (isOwners(parseReplicaId(replicaId))) killReplica(this.#ctx, replicaId);
     return true;
   }
 }

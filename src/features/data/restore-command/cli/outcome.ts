@@ -64,8 +64,17 @@ export async function untilRunning(client: ApiClient, subject: Subject): Promise
   const { items } = await getWithRetry<Listing<TaskView>>(client, '/v1/tasks', Infinity, undefined);
   const users = usersOf(subject, items);
   const wanted = users.filter(({ desired, slots }) => desired === 'running' && slots.length > 0);
+  const exited = wanted.filter(({ state, stack }) => state === 'failed' && stack !== undefined);
   const outcomes: Outcome[] = [];
-  for (const { name } of wanted) outcomes.push(await untilHealthy(client, name));
+  for (const task of wanted) if (!exited.includes(task)) outcomes.push(await untilHealthy(client, task.name));
+  if (exited[0] !== undefined)
+    throw new TaskOrgError(
+      'runtime_failed',
+      `${subject.name} is restored, but ${exited[0].name} has exited with an error`,
+      {
+        hint: `a restore starts no service that has exited; start it with task-org restart ${exited[0].name}`,
+      },
+    );
   if (users.length === 0) return note(`${subject.name} is not deployed, and gets the data with the next up or run.`);
   if (wanted.length === 0) return note(`${subject.name} is stopped, and gets the data when you start it.`);
   if (outcomes.every((one) => one === 'ended'))

@@ -55,7 +55,7 @@ export interface Service {
   readonly networks: readonly NetworkAttachment[];
   /** Those that may have open connections: starting, unhealthy and stopping ones too. */
   readonly replicas: readonly ServiceReplica[];
-  /** The healthy ones that may get new connections at their machines' addresses, by slot. */
+  /** Those that may get new connections at their machines' addresses, by slot. Health counts as for `targets`. */
   readonly ready: readonly ServiceReplica[];
   /** Where the service network sends new connections from here: the healthy ones or, while a stack's service has none, those that run. */
   readonly targets: readonly ServiceReplica[];
@@ -133,7 +133,7 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       vip: vipOf(state, id),
       networks: networksOf(spec),
       replicas: targets.length > 0 ? reachable : known,
-      ready: inRotation(viaMachinePorts(healthy, spec, input)),
+      ready: inRotation(viaMachinePorts(usable, spec, input)),
       targets,
     };
   });
