@@ -392,7 +392,7 @@ export const TaskDocument = Closed(
     onPartition: Type.Optional(
       OneOf(
         ['stop', 'keep'],
-        'stop (default with volumes, backup or replication): a replica never runs twice. keep: it may run on both sides of a partition.',
+        'stop (default with volumes, backup or replication, and for one replica without a port or domain): a replica never runs twice. keep: it may run on both sides of a partition.',
       ),
     ),
     onNodeLoss: Type.Optional(
