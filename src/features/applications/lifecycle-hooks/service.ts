@@ -1,5 +1,7 @@
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { DesiredReplica, ReplicaId } from '#core/reconcile/types.ts';
+import { dropOldest } from '#core/drop-oldest.ts';
+import { BOOT_LIMITS } from '#model/boot-protocol.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { hookEnv, PRE_STOP_MS } from '#model/task-hooks.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -18,6 +20,8 @@ export function createLifecycleHookService(
   others: Pick<PreStartDependencies, 'fetchImage' | 'flush'>,
 ): FeatureService {
   const { driver, clock } = ctx;
+  /** A replica may start again after its `preStop`, as when the container whose namespaces it shares was replaced. */
+  const afterPreStop = new Set<ReplicaId>();
 
   /** After a crash or a restart of the engine, Docker starts the same container again, without hooks. */
   const hasRunHere = (replica: DesiredReplica): boolean =>
@@ -36,8 +40,12 @@ export function createLifecycleHookService(
     preStart: async (replica, start) => {
       const { spec } = replica;
       if (spec.volumesOnly) return replica;
-      if (spec.postStart !== undefined && !hasRunHere(replica))
-        start.afterStart?.((signal) => runInside(start.runtime, formatReplicaId(replica), spec, 'postStart', signal));
+      const replicaId = formatReplicaId(replica);
+      if (spec.postStart !== undefined && (afterPreStop.has(replicaId) || !hasRunHere(replica)))
+        start.afterStart?.((signal) => {
+          afterPreStop.delete(replicaId);
+          return runInside(start.runtime, replicaId, spec, 'postStart', signal);
+        });
       if (spec.preStart === undefined || spec.oneOff) return replica;
       const steps = new PreStartSteps({ driver, clock, ...others }, replica, start);
       if (await steps.claim()) start.beforeRun?.(async (created) => created && (await steps.run(created)));
@@ -45,6 +53,8 @@ export function createLifecycleHookService(
     },
     beforeStop: async (replicaId, spec, runtime, signal) => {
       if (spec.preStop === undefined || spec.volumesOnly || spec.oneOff) return undefined;
+      afterPreStop.add(replicaId);
+      dropOldest(afterPreStop, BOOT_LIMITS.replicas);
       const env = openEnv(ctx.dataKeys, envOwner(spec), spec.env);
       const limit = AbortSignal.timeout(PRE_STOP_MS);
       const failure = await runInside(
