@@ -14,6 +14,7 @@ import { run } from './stories/run.ts';
 export const QUICK_STORIES = [run, container, names, socket];
 
 export const CLUSTER_STORIES = [
+  selection,
   hooks,
   lifecycle,
   run,
