@@ -46,8 +46,8 @@ describe.skipIf(lacks('lab'))('services without a restart policy', { timeout: 24
   };
 
   beforeAll(async () => {
-    const dir = join(tmpdir(), 'torest');
-    lab = createHostLab({ hosts: HOSTS.length, dir, prefix: 'torest', subnet: '10.161.0.0/24', docker: true });
+    const dir = join(tmpdir(), 'tonorst');
+    lab = createHostLab({ hosts: HOSTS.length, dir, prefix: 'tonorst', subnet: '10.161.0.0/24', docker: true });
     fleet = fleetOnHosts(lab);
     await lab.up();
     await Promise.all(HOSTS.map((host) => lab.loadImage(host, busyboxImage())));

@@ -9,9 +9,9 @@ export const differences: Story = {
       {
         reader: service(IDLE, {
           volumes: ['./conf:/conf:ro'],
-          networks: { default: {}, fixed: { ipv4_address: '192.0.2.9' } },
+          networks: { fixed: { ipv4_address: '192.0.2.9' } },
         }),
-        pair: service(serve('pair'), { scale: 2 }),
+        pair: service(serve('pair'), { scale: 2, networks: ['fixed'] }),
       },
       { networks: { fixed: { ipam: { config: [{ subnet: '192.0.2.0/24' }] } } } },
     ),

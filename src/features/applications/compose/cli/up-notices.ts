@@ -3,7 +3,6 @@ import { relative } from 'node:path';
 import type { NetworkAttachment } from '#model/task-spec.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note } from '#terminal/output.ts';
-import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import type { StackDraft } from '../translate/stack.ts';
@@ -19,11 +18,6 @@ export function printNotices(project: Project, draft: StackDraft, steps: DeployV
 
 export function describeNotices(project: Project, draft: StackDraft, tasks: readonly string[]): string[] {
   const created = draft.tasks.filter(({ spec }) => tasks.includes(spec.name));
-  const servicesWhere = (applies: (service: Service) => boolean): string[] =>
-    created.flatMap(({ spec: { service: name = '' } }) => {
-      const service = project.services.get(name);
-      return service && applies(service) ? name : [];
-    });
   const binds = draft.holdings
     .filter(({ task }) => created.some(({ spec }) => spec.name === task))
     .flatMap(({ path, isLive }) => (path === undefined || isLive ? [] : relative(project.directory, path) || '.'));
