@@ -56,6 +56,10 @@ it.each([
   [['device_cgroup_rules: [all]'], 'services.web.device_cgroup_rules'],
   [['cgroup_parent: ../up'], 'services.web.cgroup_parent'],
   [['security_opt: [seccomp=absent.json]'], 'services.web.security_opt: the seccomp profile absent.json is missing'],
+  [
+    ['volumes: [{type: bind, source: ., target: /a, bind: {recursive: disabled}}]'],
+    'services.web.volumes[0].bind.recursive',
+  ],
   [['pull_policy: sometimes'], 'services.web.pull_policy: expected always'],
 ])('refuses %j', (lines, message) => {
   expect(errorsOf(() => specOf(...lines))).toContain(`compose.yaml:4: ${message}`);

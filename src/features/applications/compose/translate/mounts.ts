@@ -85,6 +85,11 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
           project.diagnostics.locate(options.bind, 'create_host_path'),
           'is ignored for a relative bind: a missing source is an empty directory',
         );
+      if (options.bind?.recursive === 'disabled')
+        project.diagnostics.error(
+          project.diagnostics.locate(options.bind, 'recursive'),
+          'cannot be disabled for a bind that is copied; use an absolute path',
+        );
       const named = (choice ? isAbsolute(choice.path) : !project.relativePaths.has(source)) && { isAbsolute: true };
       const live = declaredBindKind(project, source) === 'live' && { isLive: true };
       sorted.mounts.push({ type, source: resolve(source), target, readOnly, ...named, ...live });

@@ -6,10 +6,10 @@ import { RESOURCE_KINDS } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { SAME_MEANING } from './service.ts';
 
-// No key is ignored silently: one that is not listed here gets a warning.
+// A key that is not listed here is refused. test/features/applications/compose/specification accounts for each one.
 
 type SupportIssue = { readonly level: 'warn' | 'error'; readonly message: string };
-/** True: it works. In a map, `*` stands for any name; a list is judged item by item. */
+/** True: it works. In a map, `*` stands for any other name; a list is judged item by item. */
 type Rule = true | ((value: unknown) => SupportIssue | undefined) | { readonly [key: string]: Rule };
 
 const works = (keys: string): Record<string, Rule> => Object.fromEntries(keys.split(/\s+/).map((key) => [key, true]));
@@ -22,7 +22,7 @@ const unless =
     harmless.includes(value) ? undefined : { level, message };
 const [warn, refuse] = [unless('warn'), unless('error')];
 
-const IGNORED = 'is not supported and is ignored';
+const UNSUPPORTED = refuse('is not supported; remove it');
 const NAMESPACE = refuse(
   'cannot be shared with another service; only host is supported',
   'host',
@@ -133,6 +133,8 @@ const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
       ),
       'com.docker.network.driver.mtu': warn('is ignored: the MTU follows from the paths between the machines'),
       'com.docker.network.host_ipv4': refuse(NO_SOURCE_ADDRESS),
+      // The engine too accepts options that its driver does not know.
+      '*': warn("is ignored: the cluster's networks have no such option"),
     },
   },
   volumes: {
@@ -158,7 +160,7 @@ function checkKeys(value: unknown, rules: Rule, diagnostics: Diagnostics): void 
   for (const parent of [value].flat().filter(isRecord))
     for (const [key, item] of Object.entries(parent)) {
       if (key.startsWith('x-') || (isUnset(item) && key !== 'create_host_path' && key !== 'enable_ipv4')) continue;
-      const rule = rules['*'] ?? rules[key] ?? warn(IGNORED);
+      const rule = (Object.hasOwn(rules, key) ? rules[key] : rules['*']) ?? UNSUPPORTED;
       const issue = typeof rule === 'function' ? rule(item) : undefined;
       if (issue) diagnostics[issue.level](diagnostics.locate(parent, key), issue.message);
       else checkKeys(item, rule, diagnostics);
