@@ -18,6 +18,8 @@ export interface DockerOptions extends SiteOptions {
   readonly judgesLiveFolders?: boolean;
   /** How many shorter lists of steps are tried for each finding. */
   readonly shrinks: number;
+  /** Ends the run before its next step. */
+  readonly signal?: AbortSignal;
   readonly log: (message: string) => void;
 }
 
@@ -112,6 +114,7 @@ class Campaign {
     const trial = await this.#begin(script.project);
     report.projects += 1;
     for (const [index, step] of script.steps.entries()) {
+      this.#options.signal?.throwIfAborted();
       const startedAt = Date.now();
       const result = await trial.play(step, this.#unjudged);
       const seconds = (Date.now() - startedAt) / 1000;
@@ -130,6 +133,7 @@ class Campaign {
   }
 
   async #begin(project: Project): Promise<Trial> {
+    this.#options.signal?.throwIfAborted();
     this.#trials += 1;
     const trial = new Trial(this.#site, `p${this.#trials}`, project);
     await trial.begin();

@@ -2,6 +2,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { distDirectory, number } from '../options.ts';
+import { interruptible } from '../power-cuts/campaign.ts';
 import { type DockerReport, formatFailure, runAgainstDocker } from './campaign.ts';
 
 const USAGE = `usage: npm run campaign -- docker [options]
@@ -58,7 +59,7 @@ export async function dockerMain(args: readonly string[], out: Print, err: Print
   }
   const { seed, play, prefix, subnet } = values;
   err(`  seed ${seed}`);
-  const report = await runAgainstDocker({
+  const options = {
     seed,
     play,
     prefix,
@@ -69,8 +70,9 @@ export async function dockerMain(args: readonly string[], out: Print, err: Print
     judgesLiveFolders: values['live-folders'],
     dist: distDirectory(values.dist),
     dir: values.dir ?? join(tmpdir(), `task-org-campaign-${prefix}`),
-    log: (message) => err(`  ${message}`),
-  });
+    log: (message: string) => err(`  ${message}`),
+  };
+  const report = await interruptible((signal) => runAgainstDocker({ ...options, signal }));
   out(values.json ? JSON.stringify(report) : formatReport(report));
   return report.failures.length === 0 ? 0 : 1;
 }
