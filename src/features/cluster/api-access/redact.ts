@@ -37,7 +37,7 @@ export const SHOWN_TEXTS = words(
 );
 
 /** Their keys are the user's, so a key says nothing about its value. */
-export const FREE_FORM_FIELDS = words('env labels options sysctls ulimits values');
+export const FREE_FORM_FIELDS = words('annotations env labels options storageOpt sysctls ulimits values');
 
 /** Events whose message is about machines, or has only names and measurements. */
 const PLAIN_EVENT =

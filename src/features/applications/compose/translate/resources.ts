@@ -1,8 +1,9 @@
 import { isUnset } from '#model/json.ts';
 import type { Service } from '../loader/file-schema.ts';
-import type { Fields } from './service.ts';
 
 // A service's limits, devices and runtime.
+
+type Fields = Record<string, unknown>;
 
 const DEFAULT_CPU_PERIOD_US = 100_000;
 const CDI_NAME = /^[\w.-]+\/[\w.-]+=[\w.:-]+$/;
