@@ -76,7 +76,7 @@ export interface History {
   readonly dockerReach: readonly Reach[];
   /** The services that answered in ours after the previous step. */
   readonly running: readonly string[];
-  /** They ran when Docker's machine went down, and nothing has ended them since. */
+  /** They ran when Docker's machine went down. Since then Docker has not started them, and nothing has ended them. */
   readonly survivors: readonly string[];
   /** The owner has stopped them. */
   readonly stopped: readonly string[];
@@ -134,10 +134,13 @@ export function withStep(
       return { ...history, undelivered: without(undelivered, delivered(named)) };
     case 'start':
       return { ...history, stopped: [], undelivered: without(undelivered, delivered(stopped)) };
+    case 'down':
+    case 'down-volumes':
+      return { ...history, survivors: [] };
     default: {
       if (exitCodes === undefined) return history;
       const isUp = commandOf(step, situation.project)?.[0] === 'up';
-      return { ...history, survivors: [], stopped: [], undelivered: without(undelivered, delivered(isUp ? all : [])) };
+      return { ...history, stopped: [], undelivered: without(undelivered, delivered(isUp ? all : [])) };
     }
   }
 }
@@ -145,7 +148,12 @@ export function withStep(
 /** Adds what Docker shows. For a service that is down there, what it showed last stays. */
 export function withDocker(history: History, { visits, reach }: Observation): History {
   const earlier = history.dockerReach.filter((old) => !reach.some((one) => isSameProbe(one, old)));
-  return { ...history, dockerVisits: { ...history.dockerVisits, ...visits }, dockerReach: [...earlier, ...reach] };
+  return {
+    ...history,
+    dockerVisits: { ...history.dockerVisits, ...visits },
+    dockerReach: [...earlier, ...reach],
+    survivors: without(history.survivors, Object.keys(visits)),
+  };
 }
 
 /** Adds what ours has acknowledged, once the step is judged. */

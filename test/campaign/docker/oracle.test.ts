@@ -121,6 +121,8 @@ describe('behaviour', () => {
   it("a service runs where Docker's does not only if it ran when the machine went down", () => {
     const reboot = { step: on('reboot'), ours: has('ab') };
     expect(broken({}, both(has('a')), reboot)).toEqual([]);
+    expect(broken({}, both(has('a')), reboot, { exitCodes: { docker: 1, ours: 1 }, ours: has('abc') })).toEqual([]);
+    expect(broken({}, both(has('a')), reboot, both(has('abc')), { ours: has('abcd') })).toEqual(['running']);
     expect(broken({}, both(has('a')), { step: on('crash'), ours: has('ab') })).toEqual(['running']);
     expect(broken({}, both(has('a')), reboot, { step: on('crash'), ours: has('abc') })).toEqual(['running']);
     expect(broken({}, both(has('a')), reboot, { step: on('stop'), ours: has('abc') })).toEqual(['running']);
