@@ -140,9 +140,16 @@ function dataProblems(task: TaskView, nodes: readonly NodeView[], causedBy: stri
   const risk = fault ?? dataRiskOf(task);
   if (risk === undefined) return [];
   const next = (risk.missingCopies && stepToMoreMachines(nodes, task)) || risk.next;
-  const problem: Problem = { kind: 'data', name: task.name, problem: risk.problem, next };
-  if (fault === undefined) return [{ ...problem, isAdvice: true }];
-  return [{ ...problem, ...(causedBy && risk.missingCopies && { causedBy }) }];
+  return [
+    {
+      kind: 'data',
+      name: task.name,
+      problem: risk.problem,
+      next,
+      ...(fault === undefined && { isAdvice: true }),
+      ...(causedBy && risk.missingCopies && { causedBy }),
+    },
+  ];
 }
 
 function tieBreakerProblems(tieBreaker: TaskList['tieBreaker']): Problem[] {
