@@ -48,7 +48,7 @@ export const hooks: Story = {
   behaviours: [
     {
       name: 'up runs the steps in order, then the service, then its hook',
-      script: `quiet up -d; ${JOURNAL}; inside app 'env | grep -c -e =step -e =hook -e =own'`,
+      script: `quiet up -d; ${JOURNAL}; inside app 'env | grep -cE "=(step|hook|own)$"'`,
       prints: '0-step-/etc 12-service-schema main post-0-hook\n0',
     },
     {

@@ -22,7 +22,6 @@ export const names: Story = {
         client: service(IDLE, {
           links: ['db:legacy'],
           external_links: ['the-database:old'],
-          mac_address: '02:00:00:00:00:07',
         }),
         hidden: service(serve('hidden'), { networks: ['back'] }),
       },
@@ -62,11 +61,6 @@ export const names: Story = {
       name: "a link's alias resolves only for the service that has the link",
       script: `inside client '${get('old')}'; inside gateway '${get('legacy')} || echo unknown'`,
       prints: 'ours\nunknown',
-    },
-    {
-      name: 'mac_address is on the interface',
-      script: `inside client 'cat /sys/class/net/eth0/address'`,
-      prints: '02:00:00:00:00:07',
     },
     {
       name: 'a missing external network fails up',

@@ -1,4 +1,6 @@
 import { expect, it } from 'vitest';
+import { networkingConfig } from '#adapters/docker/container-network.ts';
+import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';
 import { ZoneIndex } from '#features/network/dns/core-lookup.ts';
 import { buildZone, type TaskEntry } from '#features/network/dns/core.ts';
@@ -37,6 +39,14 @@ it.each<[object, object, string]>([
   [{}, { driver: 'macvlan', driver_opts: { macvlan_mode: 'private' } }, 'macvlan_mode: is not supported'],
 ])('refuses %j in a network with %j', (service, network, message) => {
   expect(errorsOf(() => translateProject(project(service, network)))).toContain(message);
+});
+
+it('gives the MAC address to the engine where older and newer ones read it', () => {
+  const replica = { spec: { macAddress: MAC }, network: { name: 'bridge0', address: '10.0.0.2' } } as DesiredReplica;
+  expect(networkingConfig(replica)).toMatchObject({
+    MacAddress: MAC,
+    NetworkingConfig: { EndpointsConfig: { bridge0: { MacAddress: MAC } } },
+  });
 });
 
 it("resolves a link's alias only for its own service, and a shared alias to the service that runs", () => {
