@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { waitingServices, withTiesTo } from '#features/applications/adopt/plan/waiting.ts';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';
 import { whyBoundToMachine } from '#core/scheduling/machine-bound.ts';
+import { nodeId } from '#model/ids.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { documentOf } from '#model/task-document-of.ts';
 import { nodeFacts } from '#test/core/master/harness.ts';
@@ -19,7 +20,10 @@ async function cluster({ version = 15, allowing = ['n1', 'n2', 'n3'] } = {}) {
   const api = await recordsApi(version);
   const factsOf = (id: string) => {
     const hostAccess = { allow: allowing.includes(id) ? ALLOW : [], paths: [] };
-    return nodeFacts(id, { runtimes: ['docker'], resources: { ...nodeFacts(id).resources, hostAccess } });
+    return nodeFacts(nodeId(id), {
+      runtimes: ['docker'],
+      resources: { ...nodeFacts(nodeId(id)).resources, hostAccess },
+    });
   };
   const facts = new Map(['n1', 'n2', 'n3'].map((id) => [id, factsOf(id)]));
   Object.assign(api.ctx.driver.peer, { facts: () => facts, members: () => new Map() });
