@@ -128,7 +128,7 @@ function searchCommand(code: Command): void {
     .option('-q, --quiet', 'only ids')
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code search --status run-failed --since 1h'));
-  type Search = Partial<Record<'id' | 'user' | 'status' | 'order' | 'limit' | 'page', string>> & {
+  type Search = Partial<Record<'id' | 'user' | 'status' | 'order' | 'limit' | 'page' | 'format', string>> & {
     readonly since?: number;
     readonly until?: number;
   };
