@@ -161,7 +161,7 @@ export function psCommand(compose: Command): void {
         ...(items.some(({ restore }) => restore) ? [RESTORED] : []),
         { title: 'ERROR', value: ({ error }) => error, width: 60 },
       ],
-      ({ id, handle }) => handle || id,
+      ({ id, handle }) => (handle === '' || handle.startsWith('pid:') ? id : handle),
       { ...flags, format: flags.quiet ? 'table' : (flags.format ?? 'table'), filter: [] },
     );
   });
