@@ -19,7 +19,6 @@ import type { Proposals } from './proposals.ts';
 import type { Reads } from './reads.ts';
 import { clientFailure, type Requests } from './requests.ts';
 import type { RestartLease } from './restart-lease.ts';
-import type { UnlimitedLeases } from './unlimited-lease.ts';
 import type { RollbackDetector } from './rollback.ts';
 import type { LeaderSearch } from './leader-search.ts';
 import type { Submissions } from './submissions.ts';
@@ -62,7 +61,6 @@ export function createEventRouter(
     readonly controllers: Controllers;
     readonly departure: Departure;
     readonly restartLease: RestartLease;
-    readonly unlimitedLeases: UnlimitedLeases;
     readonly rollback: RollbackDetector;
     readonly tieBreaker: TieBreaker;
     readonly memberStep: (event: MembershipEvent) => void;
@@ -154,7 +152,6 @@ export function createEventRouter(
     at = earlier(at, parts.controllers.nextWake());
     at = earlier(at, parts.departure.nextWake());
     at = earlier(at, parts.restartLease.nextWake());
-    at = earlier(at, parts.unlimitedLeases.nextWake());
     at = earlier(at, parts.tieBreaker.nextWake());
     return earlier(at, search.nextWake());
   }
@@ -231,8 +228,7 @@ export function createEventRouter(
         if (event.kind === 'restart') parts.restartLease.begin();
         return parts.departure.begin(event.kind === 'leave' ? 'restart' : event.kind);
       case 'deadlines-confirmed':
-        if (typeof event.kind === 'string') return parts.restartLease.confirmed(event.kind);
-        return parts.unlimitedLeases.confirmed(event.kind.endedRecords);
+        return parts.restartLease.confirmed(event.kind);
       case 'tasks-moved':
         return parts.departure.moved();
       case 'leave':

@@ -37,7 +37,6 @@ import { createProposals } from './proposals.ts';
 import { createReads } from './reads.ts';
 import { createRequests } from './requests.ts';
 import { createRestartLease, leasesToAdopt, restartLeaseExpiry } from './restart-lease.ts';
-import { createUnlimitedLeases } from './unlimited-lease.ts';
 import { createRollbackDetector, firstFactsVersion } from './rollback.ts';
 import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
@@ -209,10 +208,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
   });
 
-  const runId = `${self}-${options.incarnation}-${createRng(`${options.seed}/restart`).int(0, 2 ** 31)}`;
-  const unlimitedLeases = createUnlimitedLeases(ctx, { id: runId, leases: localReplicas, report: proposals.report });
   const restartLease = createRestartLease(ctx, {
-    id: runId,
+    id: `${self}-${options.incarnation}-${createRng(`${options.seed}/restart`).int(0, 2 ** 31)}`,
     leases: localReplicas,
     extend: (keys, deadline) => dispatch.localReplicas(localReplicas.extend(keys, deadline, now, wall)),
     report: proposals.report,
@@ -391,7 +388,6 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     caretaking,
     departure,
     restartLease,
-    unlimitedLeases,
     rollback,
     tieBreaker,
     controllers,
@@ -429,7 +425,6 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       dispatch.leaderRole(leaderRole.evaluate(leaderContext(), now));
       caretaking.evaluate();
       restartLease.evaluate();
-      unlimitedLeases.evaluate();
       departure.evaluate();
       controllers.evaluate();
       const effects = out;

@@ -14,11 +14,12 @@ import {
   restartLeases,
 } from '../state/restart-leases.ts';
 import type { ClusterState } from '../state/types.ts';
-import { later, type PeerContext } from './context.ts';
+import { earlier as earlierTime, later, type PeerContext } from './context.ts';
 import type { LeaderController } from './controllers.ts';
 import { createOverloadLease, type LeaseParts } from './overload-lease.ts';
 import type { PeerOptions } from './options.ts';
-import type { DeadlineKind } from './types.ts';
+import type { DeadlineKind, DeadlinePurpose } from './types.ts';
+import { createUnlimitedLeases, type UnlimitedLeaseParts } from './unlimited-lease.ts';
 
 // Keeps this machine's exclusive replicas running through a planned restart of its peer. The stopping agent commits a
 // restart lease and extends their deadlines; the next agent shortens them again and ends it.
@@ -32,15 +33,17 @@ export interface RestartLease {
   /** Whether the supervisor has the extended deadlines, or none are needed. */
   isInPlace(): boolean;
   /** The answer to the effect `confirm-deadlines`. */
-  confirmed(kind: DeadlineKind): void;
+  confirmed(kind: DeadlinePurpose): void;
   /** Call after every event. */
   evaluate(): void;
   nextWake(): MonoMs | undefined;
 }
 
-export function createRestartLease(ctx: PeerContext, parts: LeaseParts): RestartLease {
+/** Also runs the two other ways in which a record lengthens a lease: overload leases and unlimited ones. */
+export function createRestartLease(ctx: PeerContext, parts: LeaseParts & UnlimitedLeaseParts): RestartLease {
   const { id, leases, extend, report } = parts;
   const overload = createOverloadLease(ctx, parts);
+  const unlimited = createUnlimitedLeases(ctx, parts);
   /** Fixed before the record is proposed. */
   let wanted: { readonly keys: readonly LeaseKey[]; readonly deadline: MonoMs } | undefined;
   let isRecorded = false;
@@ -84,10 +87,12 @@ export function createRestartLease(ctx: PeerContext, parts: LeaseParts): Restart
     },
     isInPlace: () => wanted === undefined || confirmed === 'extended',
     confirmed(kind) {
-      if (confirmed !== 'extended') confirmed = kind;
+      if (typeof kind !== 'string') unlimited.confirmed(kind.endedRecords);
+      else if (confirmed !== 'extended') confirmed = kind;
     },
     evaluate() {
       wakeAt = undefined;
+      unlimited.evaluate();
       // The holder has one extension at a time, and that of a restart is the longer one.
       if (wanted === undefined) overload.evaluate();
       if (confirmed === 'extended' || (wanted === undefined && restartLeases.all(ctx.state()).size === 0)) return;
@@ -97,7 +102,7 @@ export function createRestartLease(ctx: PeerContext, parts: LeaseParts): Restart
       else take(wanted);
       wakeAt = later(ctx, RETRY_MS);
     },
-    nextWake: () => wakeAt,
+    nextWake: () => earlierTime(wakeAt, unlimited.nextWake()),
   };
 }
 

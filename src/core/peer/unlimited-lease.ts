@@ -21,7 +21,7 @@ const RETRY_MS = 500;
 /** Keeps a command well below the size of a log entry. */
 const ENDS_AT_ONCE = 200;
 
-export interface UnlimitedLeases {
+interface UnlimitedLeases {
   /** Call after every event. */
   evaluate(): void;
   /** The answer to the effect `confirm-deadlines` that asked about these records. */
@@ -29,7 +29,7 @@ export interface UnlimitedLeases {
   nextWake(): MonoMs | undefined;
 }
 
-interface Parts {
+export interface UnlimitedLeaseParts {
   /** Unique to this run of the agent. */
   readonly id: string;
   readonly leases: Pick<LocalReplicas, 'claimed' | 'allowUnlimited' | 'isUnlimited'>;
@@ -43,7 +43,7 @@ interface Request {
   proposedAt: number;
 }
 
-export function createUnlimitedLeases(ctx: PeerContext, { id, leases, report }: Parts): UnlimitedLeases {
+export function createUnlimitedLeases(ctx: PeerContext, { id, leases, report }: UnlimitedLeaseParts): UnlimitedLeases {
   /** By lease. A request that is dropped is never relied on again. */
   let requests = new Map<string, Request>();
   let count = 0;

@@ -1,14 +1,12 @@
 import { type Static, Type } from 'typebox';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { sameGeneration } from '#model/generation.ts';
+import { type Generation, sameGeneration } from '#model/generation.ts';
 import { namedMachine } from '#model/host-paths.ts';
-import type { NodeId } from '#model/ids.ts';
+import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, GenerationSchema, NodeIdSchema, Str, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
-import { slotRecord } from '../lease/keys.ts';
-import type { LeaseKey } from '../lease/types.ts';
 import { defineCommand, defineRecord } from './descriptors.ts';
 import { groupOwner } from './groups.ts';
 import { peerName } from './peer-name.ts';
@@ -69,8 +67,14 @@ export function cannotFailOver(state: ClusterState, own: TaskSpec): boolean {
 export const needsMajority = (state: ClusterState, spec: TaskSpec): boolean =>
   isExclusive(spec) && !(cannotFailOver(state, spec) && clusterSupports(state, UNLIMITED_LEASE_VERSION));
 
-export function isAssignedTo(state: ClusterState, key: LeaseKey, node: NodeId): boolean {
-  const slot = slotRecord(state, key);
+interface Assignment {
+  readonly taskId: TaskId;
+  readonly slot: number;
+  readonly generation: Generation;
+}
+
+export function isAssignedTo(state: ClusterState, key: Assignment, node: NodeId): boolean {
+  const slot = state.tasks.get(key.taskId)?.slots[key.slot];
   return slot?.state.kind === 'assigned' && slot.state.node === node && sameGeneration(slot.generation, key.generation);
 }
 
