@@ -83,6 +83,7 @@ const replicaFields = (spec: TaskSpec): object => ({
   replicas: undefined,
   restart: undefined,
   onUnhealthy: undefined,
+  dependsOn: undefined,
   update: undefined,
 });
 
@@ -92,7 +93,8 @@ export const sameReplicas = (before: TaskSpec, after: TaskSpec): boolean =>
   !replacesImage(before, after) &&
   !replacesShare(before, after);
 
-/** `sameReplicas` as the cluster applies it: until every peer is upgraded, a new restart policy replaces the replicas. */
+/** `sameReplicas` as the cluster applies it: until every peer is upgraded, a new restart policy or dependency replaces the replicas. */
 export const keepsReplicas = (state: ClusterState, before: TaskSpec, after: TaskSpec): boolean =>
   sameReplicas(before, after) &&
-  (clusterSupports(state, DOCKER_RESTARTS_VERSION) || sameValue(before.restart, after.restart));
+  (clusterSupports(state, DOCKER_RESTARTS_VERSION) ||
+    (sameValue(before.restart, after.restart) && sameValue(before.dependsOn, after.dependsOn)));

@@ -148,22 +148,28 @@ export function isMovingAway(
   return hasLeftByPlan && awaitsStart(view.facts, task, slot);
 }
 
-/** These say where a task runs and how its data is protected. Docker knows none of them, and would keep the container. */
+/** These say where and when a task runs, and how its data is protected. None of them is part of its container. */
 const CLUSTER_FIELDS: ReadonlySet<string> = new Set([
   'backup',
   'constraints',
+  'dependsOn',
+  'domains',
   'imagePins',
   'noBackup',
   'noReplication',
   'onNodeLoss',
   'onPartition',
+  'onUnhealthy',
   'priority',
   'publishOn',
   'replication',
+  'restart',
   'runsWith',
 ]);
-const containerFields = (spec: TaskSpec): object =>
-  Object.fromEntries(Object.entries(spec).filter(([field]) => !CLUSTER_FIELDS.has(field)));
+const containerFields = (spec: TaskSpec): object => ({
+  ...Object.fromEntries(Object.entries(spec).filter(([field]) => !CLUSTER_FIELDS.has(field))),
+  ports: spec.ports.map(({ everyMachine: _everyMachine, explicit: _explicit, limited: _limited, ...port }) => port),
+});
 
 /** An update that changes nothing of the container itself, such as a conversion to replicated volumes, counts as a restart. */
 function keepThroughUpdate(_change: Change, before: TaskRecord, after: TaskRecord): TaskRecord {

@@ -90,6 +90,22 @@ describe('up', () => {
   });
 
   it.each([
+    [15, 'running assigned 1'],
+    [14, 'running assigned 2'],
+  ])('applies another dependency at records version %i: %s', (version, expected) => {
+    const c = cluster(version);
+    const specs = (task: string): TaskSpec[] => [
+      service('db'),
+      service('cache'),
+      service('app', { dependsOn: [{ task }] }),
+    ];
+    c.deploy(specs('db'));
+    c.place('app');
+    c.deploy(specs('cache'));
+    expect([c.describe('app'), c.task('app').spec.dependsOn]).toEqual([expected, [{ task: 'cache' }]]);
+  });
+
+  it.each([
     [{}, 'running pending 2'],
     // As a commit deploys it. Were it stopped, no later commit would run it.
     [{ keepStopped: ['import'] }, 'running finished 1'],

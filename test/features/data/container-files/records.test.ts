@@ -53,6 +53,7 @@ it.each([
   [{ constraints: ['node.name==n2'] }, SAVED],
   [{ onPartition: 'stop', env: { A: 'b' } }, undefined],
   [{ image: 'web:2' }, undefined],
+  [{ priority: 3, restart: { policy: 'no', maxAttempts: 0, backoffMs: 100, backoffCapMs: 30_000 } }, SAVED],
 ] as const)('offers them through an update only if the container is the same: %j', (fields, offered) => {
   const { state, run, task } = deployed();
   run(saveFiles.create(META, { set: SET, saved: SAVED }));
@@ -98,4 +99,15 @@ it('saves the files of a replica that stops because its machine shuts down', () 
   const { run, isMoving } = deployed();
   run({ type: 'peer.update', nodeId: N1, patch: { maintenance: 'shutdown' } });
   expect(isMoving()).toBe(true);
+});
+
+it('offers them through an update that only keeps a loopback port open on other machines', () => {
+  const { state, run, task } = deployed();
+  const port = { container: 80, host: 8080, protocol: 'tcp', hostIp: '127.0.0.1' };
+  const publish = (one: object) =>
+    expect(run({ type: 'task.update', taskId: task().id, spec: { ...task().spec, ports: [one] } } as Draft)).toBe(true);
+  publish(port);
+  run(saveFiles.create(META, { set: SET, saved: { ...SAVED, origin: { ...SAVED.origin, specVersion: 2 } } }));
+  publish({ ...port, everyMachine: true, limited: true });
+  expect([task().specVersion, filesFor(state, SET)?.container]).toEqual([3, SAVED.container]);
 });

@@ -7,6 +7,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
+import { taskAt } from '#model/task-update.ts';
 import type { PreStartHook } from '#ports/replica-hooks.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -33,7 +34,8 @@ export async function untilDependenciesMet(
     const task = state.tasks.get(taskId);
     if (task === undefined) return;
     const facts = liveReports(ctx);
-    const awaited = dependenciesToAwait(state, task, spec.dependsOn, {
+    // A change of the dependencies does not replace the replica.
+    const awaited = dependenciesToAwait(state, task, taskAt(task, slot).spec.dependsOn ?? [], {
       slot,
       after,
       facts,
