@@ -64,11 +64,12 @@ export class Trial {
   async play(step: Step, unjudged: ReadonlySet<Rule>): Promise<StepResult> {
     this.#stepNumber += 1;
     this.#site.note(`== ${this.#name}, step ${this.#stepNumber}: ${formatStep(step)}`);
+    const instances = new Set(this.#site.calls('ours', this.#name).map(({ instance }) => instance));
     const outcome = await this.#take(step);
     this.#situation = outcome.situation;
     this.#history = withStep(this.#history, outcome);
     const { hit = [] } = outcome;
-    await this.#awaitFailover(hit);
+    await this.#awaitFailover(hit, instances);
     const findings = await this.#compare(outcome, unjudged);
     return {
       findings,
@@ -141,9 +142,9 @@ export class Trial {
     return { hit, lateVisits: await visitAll(site, onMember, `${this.#stepNumber}late`) };
   }
 
-  async #awaitFailover(hit: readonly string[]): Promise<void> {
+  /** `known`: the instances that had called before the fault. */
+  async #awaitFailover(hit: readonly string[], known: ReadonlySet<string>): Promise<void> {
     const workers = this.#situation.project.services.filter(({ id, role }) => role === 'worker' && hit.includes(id));
-    const known = new Set(this.#site.calls('ours', this.#name).map(({ instance }) => instance));
     const hasFailedOver = async (): Promise<boolean> => {
       const containers = await this.#containers('ours');
       if (!hit.every((id) => containers.some(({ service }) => service === id))) return false;
