@@ -1,5 +1,4 @@
 import { clusterSupports } from '#model/cluster-version.ts';
-import { matchesConstraint, parseConstraint } from '#model/constraint.ts';
 import { type Grantee, granteeOf, isTimeZoneBind, missingGrants, requiredGrants } from '#model/host-access.ts';
 import {
   creationObstacle,
@@ -28,6 +27,7 @@ import { pinnedMachines } from '../state/host-pins.ts';
 import { peerName } from '../state/peer-name.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { MasterContext } from './types.ts';
+import { meetsConstraints } from './constraints.ts';
 
 // Placement rules for tasks that bind-mount host paths: services that share a path run on one machine, and a task never
 // gets an empty directory in place of its data.
@@ -97,8 +97,7 @@ function withUsers(state: ClusterState, request: PlacementRequest, users: PathUs
 }
 
 const suits = (spec: TaskSpec, candidate: Candidate): boolean =>
-  missingGrants(requiredGrants(spec), allowedOn(candidate, spec)).length === 0 &&
-  spec.constraints.map(parseConstraint).every((one) => one.ok && matchesConstraint(one.constraint, candidate));
+  missingGrants(requiredGrants(spec), allowedOn(candidate, spec)).length === 0 && meetsConstraints(spec, candidate);
 
 /** The first service to be placed fixes the machine for all that share its paths, so the machine must suit them all. */
 function firstPlacementProblem(

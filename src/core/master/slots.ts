@@ -86,6 +86,8 @@ export interface SlotView {
   readonly released: boolean;
   /** The slot's machine is alive but does not renew its lease, and so counts as lost. */
   readonly unrenewed: boolean;
+  /** Its task was updated, and its machine no longer meets the constraints. */
+  readonly isMisplaced?: boolean;
   /** Set once the task's runtime has been down on the slot's machine for too long. */
   readonly outage?: string | undefined;
   /** Set once the slot's machine has reported a fault that affects the task. */
@@ -161,7 +163,7 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
       return { kind: 'wait', reason: `${why.reason}; the task waits for it (${whyItWaits(view.task.spec)})` };
     if (unlimitedHolders(view.state)(view.task, view.slot.slot) !== node)
       return adopt(view, why, node, true) ?? move(why, 'always');
-    const wait = cannotFailOver(view.state, view.task.spec)
+    const wait = cannotFailOver(view.state, view.task.spec, node)
       ? 'the task waits for it'
       : describeUnlimitedLease(view.state, node);
     return { kind: 'wait', reason: `${why.reason}; ${wait}` };
@@ -201,6 +203,7 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
   if (wanted !== undefined)
     return move(because('operator', wanted.to === null ? '' : view.nameOf(wanted.to)), 'if-placeable');
   if (view.draining(node)) return move(because('drain'), 'if-placeable', true);
+  if (view.isMisplaced) return move(because('operator', 'a machine that meets its constraints'), 'if-placeable');
   if (view.outage !== undefined)
     return { kind: 'wait', reason: `${because('cannot-run', view.outage).reason}; ${bound}` };
   if (view.fault === undefined) return NOTHING;

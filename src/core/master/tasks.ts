@@ -14,6 +14,7 @@ import type { LeaseKey } from '../lease/types.ts';
 import { isAddedSlot } from '../state/apply-data.ts';
 import { awaitNewestData, awaitPlannedReturn, awaitUnsavedData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
+import { isMisplaced } from './constraints.ts';
 import { landed, type MasterState, nameOf, type Pass } from './master-state.ts';
 import { provisionalOf, type ProvisionalReplica, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
@@ -118,6 +119,7 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
     draining: (id) => isDrainedFrom(ctx, { task, slot }, id),
     outage: at === undefined ? undefined : groupOutage(pass, task, at),
     fault: at === undefined ? undefined : faultVerdict(pass, { task, slot, node: at }),
+    isMisplaced: at !== undefined && isMisplaced(pass, { task, slot }, at),
     leaving,
     unsaved: unsavedOn(master, ctx, task, slot, now),
     released: at !== undefined && isExclusive(task.spec) && ctx.granter.isReleased(keyOf(task, slot), at),

@@ -60,7 +60,7 @@ export function createUnlimitedLeases(ctx: PeerContext, { id, leases, report }: 
     if (state.peers.size < 2 || peer?.availability !== 'active' || peer.maintenance === 'shutdown') return [];
     return leases.claimed().filter((key) => {
       const task = state.tasks.get(key.taskId);
-      return task !== undefined && isAssignedTo(state, key, ctx.self) && cannotFailOver(state, task.spec);
+      return task !== undefined && isAssignedTo(state, key, ctx.self) && cannotFailOver(state, task.spec, ctx.self);
     });
   }
 

@@ -54,13 +54,16 @@ export function unlimitedHolders(state: ClusterState): (task: TaskRecord, slot: 
   return (task, slot) => byTask.get(`${task.id}.${slot}`) ?? byName.get(`${task.spec.name}.${slot}`);
 }
 
-/** Whether the task waits for a lost machine, and nothing replaces it with another task meanwhile. */
-export function cannotFailOver(state: ClusterState, own: TaskSpec): boolean {
+/** Whether the task waits for a lost machine, and nothing replaces it with another task meanwhile. `node`: where it runs. */
+export function cannotFailOver(state: ClusterState, own: TaskSpec, node?: NodeId): boolean {
   const spec = groupOwner(state, own)?.spec ?? own;
   const isReplaceable = spec.job !== undefined || spec.mode === 'global' || isCopy(spec);
   // Another task may be given the address.
   if (isReplaceable || own.oneOff || own.address !== undefined) return false;
-  return spec.onNodeLoss === 'wait' || namedMachine(spec) !== undefined;
+  if (spec.onNodeLoss === 'wait') return true;
+  const named = namedMachine(spec);
+  if (named === undefined || node === undefined) return named !== undefined;
+  return [node, peerName(state, node)].some((one) => one.toLowerCase() === named);
 }
 
 /** Whether its replicas are frozen while their machine reaches no majority. */

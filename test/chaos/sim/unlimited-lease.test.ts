@@ -99,6 +99,18 @@ describe('a task that cannot fail over', () => {
     expect([...holder.replicas.values()].map((one) => one.interval?.fenced)).toEqual([true]);
   });
 
+  test('moves to the machine that a changed constraint names, and may fail over to it until then', () => {
+    const on = ({ id }: Machine): TaskSpec => ({ ...MOVABLE, constraints: [`node.id==${id}`] });
+    const { world, master, holder, wait, running, records, setAvailability } = cluster(3, on);
+    setAvailability(master, 'drain');
+    world.propose(master, { type: 'task.update', taskId: ID, spec: on(master) });
+    wait(5000);
+    expect([running(), records()]).toEqual([[holder], []]);
+    setAvailability(master, 'active');
+    wait(5000);
+    expect([running(), records().length]).toEqual([[master], 1]);
+  });
+
   test('moves after a change once its machine is named dead', () => {
     const { world, master, holder, wait, running, records } = cluster(3);
     holder.powerOff();
