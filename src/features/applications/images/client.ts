@@ -38,8 +38,10 @@ export async function pullFromRegistry(
   for await (const text of createInterface({ input: response })) {
     const line = JSON.parse(text) as PullLine;
     if (line.state === 'done') return line;
-    if (line.state === 'failed')
-      throw new TaskOrgError('image_missing', line.words, line.hint ? { hint: line.hint } : {});
+    if (line.state === 'failed') {
+      const code = line.code === 'no_runtime' || line.code === 'refused' ? line.code : 'image_missing';
+      throw new TaskOrgError(code, line.words, line.hint ? { hint: line.hint } : {});
+    }
     onProgress(line.words);
   }
   throw new TaskOrgError('unreachable', `the peer did not finish pulling ${request.image}`);

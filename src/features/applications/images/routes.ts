@@ -113,8 +113,8 @@ function pullRoute(app: Routes, ctx: ImageApiContext): void {
       const report = (words: string): void => line({ state: 'working', words });
       line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });
     } catch (cause) {
-      const { message, hint } = toTaskOrgError(cause);
-      line({ state: 'failed', words: message, ...(hint !== undefined && { hint }) });
+      const { message, hint, code } = toTaskOrgError(cause);
+      line({ state: 'failed', words: message, code, ...(hint !== undefined && { hint }) });
     }
     reply.raw.end();
     return reply;

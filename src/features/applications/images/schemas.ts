@@ -21,4 +21,4 @@ export interface PullResult {
 export type PullLine =
   | { readonly state: 'working'; readonly words: string }
   | ({ readonly state: 'done' } & PullResult)
-  | { readonly state: 'failed'; readonly words: string; readonly hint?: string };
+  | { readonly state: 'failed'; readonly words: string; readonly hint?: string; readonly code?: string };

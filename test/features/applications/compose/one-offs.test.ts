@@ -4,7 +4,7 @@ import { createCatalog } from '#core/state/catalog.ts';
 import { createState, dumpState, restoreState } from '#core/state/snapshot.ts';
 import { applyEntry } from '#core/state/state.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { planImages } from '#features/applications/compose/cli/images-for-up.ts';
+import { missingImages, planImages } from '#features/applications/compose/cli/images-for-up.ts';
 import { refreshIntervalMs } from '#features/applications/compose/cli/pull.ts';
 import { oneOffDocument, overrideService, type RunFlags } from '#features/applications/compose/cli/run-document.ts';
 import { applyUpFlags } from '#features/applications/compose/cli/up-overrides.ts';
@@ -274,6 +274,22 @@ describe('up', () => {
     });
     for (const text of ['web', 'web=-1', 'web=501', 'db=1'])
       expect(errorsOf(() => applyUpFlags(project, { scale: [text] }))).toContain(`--scale ${text}:`);
+  });
+
+  it('pulls a missing image first if up changes more than its service', () => {
+    const first = (lines: string[], other = 'restart', hasImage = false): string[] => {
+      const project = load(web(...lines));
+      const steps = [
+        { service: 'web', action: 'update', hasImage },
+        { service: 'import', action: other, hasImage: true },
+      ] as never;
+      return missingImages(project, steps, planImages(project, steps, {}));
+    };
+    expect(first([])).toEqual(['web']);
+    const others = ['build: .', 'scale: 0', 'platform: linux/arm64', 'pull_policy: always'].map((line) =>
+      first([line]),
+    );
+    expect([first([], 'unchanged'), first([], 'restart', true), ...others].flat()).toEqual([]);
   });
 
   it('pulls or builds as pull_policy and --pull say', () => {

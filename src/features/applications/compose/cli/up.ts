@@ -9,7 +9,7 @@ import { deliverMounts } from '#features/data/project-volumes/client.ts';
 import type { LoadOptions } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import { planBinds } from './bind-plan.ts';
-import { expectAvailable, planImages, provideImages } from './images-for-up.ts';
+import { expectAvailable, planImages, provideImages, pullMissingImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
 import { editCheck } from './kept-files.ts';
 import { planLiveBinds } from './live-binds.ts';
@@ -128,6 +128,7 @@ export async function up(
   printSpace(plan);
   pointToUpdate(plan);
   const own = ownSteps(plan);
+  await pullMissingImages(client, project, plan.steps, flags);
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
   // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.
   if (own.some(({ imageHeld }) => imageHeld)) followTags = [...built];

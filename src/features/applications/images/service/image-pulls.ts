@@ -82,7 +82,9 @@ export class ImagePulls {
     const warnings: string[] = [];
     for (const arch of new Set((concerned.length > 0 ? concerned : machines.slice(0, 1)).map(archOf))) {
       const candidates = machines.filter((node) => archOf(node) === arch).slice(0, MAX_ATTEMPTS);
-      const version = await this.#pullOnAny(candidates, image, report, signal);
+      // An image that is new to the cluster may exist only for another architecture.
+      const others = concerned.length > 0 ? [] : machines.filter((node) => archOf(node) !== arch).slice(0, 1);
+      const version = await this.#pullOnAny([...candidates, ...others], image, report, signal);
       pulled.push(version);
       const isBehind = (node: NodeId): boolean =>
         node !== version.node && before.find((one) => one.node === node)?.fingerprint !== version.fingerprint;
