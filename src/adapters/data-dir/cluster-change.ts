@@ -15,7 +15,9 @@ export const FORMER_IDS = 'former.json';
 /** Named one by one, because users keep files of their own in the data directory. */
 export const CLUSTER_FILES =
   `cluster.json ${FORMER_IDS} epoch.json epochs db votes chunks trees data volumes work copies branches images
-  replicated job-files job-logs logs sandbox scratch stack-copies network telemetry exported-roots`.split(/\s+/);
+  replicated job-files job-logs logs sandbox scratch stack-copies network telemetry time-zones exported-roots`.split(
+    /\s+/,
+  );
 
 export async function requestJoin(dataDir: string, token: string): Promise<void> {
   await rm(join(dataDir, FAILURE), { force: true });
