@@ -16,7 +16,9 @@ it('every flag that is named like a duration takes one', () => {
   const named =
     /(timeout|interval|period|delay|grace|every|wait|expires|-time|-ms) <|<(s|secs?|seconds|ms|minutes|hours|days)>/;
   const others = flags.filter((flag) => named.test(flag.option.flags) && !durations.includes(flag));
-  expect(others.map(({ name }) => name)).toEqual(['task-org stress --run-time']);
+  // Docker's CPU periods are numbers of microseconds.
+  const periods = ['task-org run --cpu-period', 'task-org run --cpu-rt-period'];
+  expect(others.map(({ name }) => name)).toEqual([...periods, 'task-org stress --run-time']);
 });
 
 it('every duration flag takes units, and a bare number as seconds', () => {

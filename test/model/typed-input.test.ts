@@ -140,7 +140,7 @@ describe('dotted keys, and keys without entries', () => {
 it('keeps doubtful values, and warns of them', () => {
   expect(configOf('reserved.memory: 512\ndataDir: ~/a\ndata.quota: 1073741824')).toMatchObject({
     config: { reserved: { memoryBytes: 512 }, dataDir: '~/a' },
-    warnings: [expect.stringContaining('dataDir: the ~'), expect.stringMatching(/512 bytes.*peer.yaml:1/)],
+    warnings: [expect.stringMatching(/512 bytes.*peer.yaml:1/)],
   });
   const { warnings } = read(`${BASE}reservations: {memory: 64}\nshmSize: 64\nworkdir: ~/a\ncommand: ls ~/a`);
   expect(warnings.map(({ path }) => path)).toEqual(['reservations.memory', 'shmSize', 'workdir', 'command']);

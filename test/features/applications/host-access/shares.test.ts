@@ -213,7 +213,7 @@ describe('a volume with driver_opts', () => {
   });
 
   it.each([
-    [{ type: 'tmpfs', device: 'tmpfs', o: 'password=sesame' }, 'expected type (nfs'],
+    [{ type: 'sshfs', device: 'nas:/films', o: 'password=sesame' }, 'expected type (nfs'],
     [{ type: 'none', device: './films', o: 'bind' }, 'an absolute path'],
     [{ type: 'nfs', device: ':/films' }, 'addr=SERVER'],
     [{ type: 'cifs', device: '//ann:sesame@nas/films' }, 'expected //SERVER/SHARE'],

@@ -365,7 +365,7 @@ describe('a Compose service', () => {
     run(assign('web', 0, 1, 'n1'));
     const web = () => state.tasks.get(taskId('web'));
     upgrade();
-    run(update('web', { dependsOn: [{ task: 'app', condition: 'healthy' }] }));
+    run(update('web', { args: ['new'], dependsOn: [{ task: 'app', condition: 'healthy' }] }));
     report({ health: 'unhealthy', error: UNHEALTHY });
     wait(400);
     report({ state: 'starting', startedAt: null });

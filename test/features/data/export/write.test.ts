@@ -6,6 +6,7 @@ import * as fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { createCatalog } from '#core/state/catalog.ts';
 import { FEATURE_CORES } from '#features/cores.ts';
+import { formerTargets } from '#features/data/offsite/model.ts';
 import { exportToDirectory } from '#features/data/export/export-to-directory.ts';
 import { readLiveSnapshot } from '#features/data/export/live-stream.ts';
 import { newRecoveryKey } from '#features/data/export/recovery-key.ts';
@@ -220,7 +221,9 @@ it('holds no credentials that would let a restored cluster act as the old one', 
   const exported = [...createCatalog(FEATURE_CORES).records.values()]
     .filter((one) => one.exported)
     .map(({ prefix }) => prefix);
-  expect(exported.filter((prefix) => /offsite|token|webhook|invitation/.test(prefix))).toEqual([]);
+  expect(exported.filter((prefix) => /offsite|token|webhook|invitation/.test(prefix))).toEqual([formerTargets.prefix]);
+  expect(formerTargets.schema).toMatchObject({ additionalProperties: false, required: ['url'] });
+  expect(Object.keys(Reflect.get(formerTargets.schema, 'properties'))).toEqual(['url']);
   expect(exported).toContain('secret');
 });
 

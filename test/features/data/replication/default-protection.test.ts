@@ -85,7 +85,7 @@ describe('the first start of a task whose image declares volumes', () => {
 
   it('leaves a task without volumes as it is', async () => {
     const { hasRun, db } = await firstStart(BARE, { volumes: [] });
-    expect([hasRun, db.spec.backup, db.spec.onPartition]).toEqual([true, undefined, 'keep']);
+    expect([hasRun, db.spec.backup, db.specVersion]).toEqual([true, undefined, 1]);
   });
 });
 

@@ -15,7 +15,7 @@ import { taskSpec } from '#test/model/fixtures.ts';
 
 function linksFor(hostnames: string[]): string[] {
   const network: DesiredReplica['network'] = { name: 'bridge', address: '', dns: '', hostnames };
-  const config = networkingConfig({ network } as unknown as DesiredReplica);
+  const config = networkingConfig({ network, spec: taskSpec() } as unknown as DesiredReplica);
   return JSON.parse(JSON.stringify(config)).NetworkingConfig.EndpointsConfig.bridge.Links ?? [];
 }
 
