@@ -104,6 +104,6 @@ export function withUnlimitedLeases(inner: LeaseHolder, options: Options): Unlim
     allowUnlimited(keys) {
       allowed = new Set(keys.map(leaseText));
     },
-    isUnlimited: (slot) => unlimited.values().some((key) => slotText(key) === slotText(slot)),
+    isUnlimited: (slot) => [...unlimited.values()].some((key) => slotText(key) === slotText(slot)),
   };
 }

@@ -111,7 +111,8 @@ export const endUnlimitedLeases = defineCommand({
   affectsPlacement: true,
   schema: Closed({ ids: Type.Array(Id, { maxItems: 4096 }) }),
   apply: (change, { ids }) => {
-    const kept = new Set(unlimitedLeasesInForce(change.state).map(([id]) => id)).difference(new Set(ids));
+    const kept = new Set(unlimitedLeasesInForce(change.state).map(([id]) => id));
+    for (const id of ids) kept.delete(id);
     for (const id of [...unlimitedLeases.all(change.state).keys()].sort())
       if (!kept.has(id)) unlimitedLeases.delete(change, id);
     return OK;
