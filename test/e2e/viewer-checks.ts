@@ -37,7 +37,8 @@ const HIDDEN_FIELDS = new Set(
   mountedFrom network note notes now offsite outputs password pid problem problems progress propagation readings reason rebootProblem
   rebootProgress registryPlatforms rejections remarks replication resources retrying script scriptPath securityOpt share shareProblems
   sharedVolumes socketView spared spec step summary text tmpfs unpublished updateProgress user usernsMode uts verifiedError waiting
-  warnings workdir writable capabilities cgroupParent containerRuntime deviceCgroupRules deviceIds recursive selinux`.split(/\s+/),
+  warnings workdir writable capabilities cgroupParent containerRuntime deviceCgroupRules deviceIds recursive selinux
+  links macAddress onUnhealthy`.split(/\s+/),
 );
 
 /** The names of the fields that can hold a text. */

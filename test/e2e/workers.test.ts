@@ -21,6 +21,13 @@ it('a worker that is tied to a machine starts elsewhere only once that machine i
   await cluster.kill(3);
   await until('node3 is dead', WAIT_MS, async () => (await cluster.node(1, 3))?.status === 'dead');
   expect(await remove()).toMatchObject({ code: 1, stderr: expect.stringContaining('may still run beat, stick') });
+  expect(await cluster.cli(1, ['stop', 'stick'])).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('stick on node3 may still run'),
+  });
+  expect(await cluster.cli(1, ['rm', 'stick'])).toMatchObject({ code: 1, stdout: 'stick\n' });
+  const mistyped = sleeper('beat', { constraints: ['node.name==node22'] });
+  await expect(cluster.call(1, 'PUT', '/v1/tasks/beat', mistyped)).rejects.toThrow('no live machine meets');
   await cluster.call(1, 'PUT', '/v1/tasks/beat', sleeper('beat'));
   const advice = 'task-org cluster recover --force --dead node3';
   await until('why names the command', WAIT_MS, async () =>

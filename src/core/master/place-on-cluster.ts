@@ -13,6 +13,7 @@ import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts'
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
 import { canFence } from '../scheduling/filters.ts';
+import { meetsConstraints } from './constraints.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import { withGroups, withRunningMembers } from './groups.ts';
 import { withHostPaths } from './host-paths.ts';
@@ -64,6 +65,12 @@ export function whyNeverPlaced(
   const request = { taskId: spec.name, slot: 0, spec, avoid: new Map(), pathProblems: new Map() };
   const [one] = place([request], candidates, { imagesElsewhere });
   return one?.ok === false ? `no machine can run it (${one.reason}); it waits for the cluster to change` : undefined;
+}
+
+/** Whether a live machine that takes tasks meets the task's constraints. */
+export function meetsAnyMachine(view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>, spec: TaskSpec): boolean {
+  const { candidates } = placeable(view, { fleet: createFleet(), isReachable: view.isAlive });
+  return spec.constraints.length === 0 || candidates.some((candidate) => meetsConstraints(spec, candidate));
 }
 
 /** Whether replication leaves the task a machine. If host paths or devices choose that machine, all must be able to replicate. */

@@ -17,6 +17,8 @@ import { parseTaskDocument } from '#model/task-document.ts';
 import { memoryWarnings } from '#model/task-document-warnings.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow, untilApplied } from './context.ts';
+import type { ClusterView } from '#core/master/cluster-view.ts';
+import { meetsAnyMachine } from '#core/master/place-on-cluster.ts';
 import { withDefaultExclusivity } from './default-exclusive.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
@@ -24,7 +26,7 @@ import { removeWithData } from './move-to-trash.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
 import { RemovalView } from './schemas-trash.ts';
-import { checkFinalBackups, stopInOrder, untilGone } from './stop-task.ts';
+import { checkFinalBackups, expectStopped, whyMayStillRun, stopInOrder, untilGone } from './stop-task.ts';
 import { explainNoMajority } from './views-relays.ts';
 import { describeRecovery } from './outage-text.ts';
 import { isThere } from './task-data.ts';
@@ -64,6 +66,7 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
   const view = ctx.driver.clusterView();
   const withData = withDefaultReplication(view, withSocket, document, current);
   const spec = withDefaultExclusivity(view, withData, document, current);
+  if (current !== undefined) expectMachineFor(view, spec, current);
   const released = withoutExplicitSignal(spec);
   if (!clusterSupports(state, 8)) return released;
   const admitted = ctx.admit(spec);
@@ -72,6 +75,24 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
   const unchanged = earlier && asBefore.find((one) => sameValue(withoutPins(earlier.spec), one));
   if (unchanged !== undefined) return unchanged;
   return withDefaultRetention(state, admitted, document);
+}
+
+/** A running replica stays where it is while no machine meets its new constraints, so the update would seem to succeed. */
+function expectMachineFor(view: ClusterView, spec: TaskSpec, current: TaskSpec): void {
+  if (sameValue(spec.constraints, current.constraints) || spec.mode === 'global' || meetsAnyMachine(view, spec)) return;
+  throw new TaskOrgError(
+    'refused',
+    `no live machine meets the constraints of ${spec.name}: ${spec.constraints.join(', ')}`,
+    {
+      hint: 'nothing was changed; task-org node ls lists the machines',
+    },
+  );
+}
+
+async function removeWithoutData(ctx: ApiContext, task: TaskRecord, isChecked: boolean): Promise<RemovalView> {
+  const warnings = task.spec.backup === undefined ? [] : await stopInOrder(ctx, task, isChecked);
+  const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, { type: 'task.remove', taskId: task.id });
+  return { ...change, ...(warnings.length > 0 && { warnings }) };
 }
 
 function makeSubmission(ctx: ApiContext, spec: TaskSpec, id: string | undefined): Submission {
@@ -197,6 +218,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
         ...(restart && { keepFiles: true }),
         ...(pins && { repin: { image: task.spec.image, pins } }),
       });
+      if (desired === 'stopped') expectStopped(ctx, [task]);
       if (desired === 'running' || task.spec.backup === undefined) return changed;
       await Promise.all([untilApplied(ctx, changed.index), untilGone(ctx, task)]);
       return { ...changed, ...(await checkFinalBackups(ctx, [task])) };
@@ -237,10 +259,13 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
           },
         );
       }
-      if (request.query.volumes === true) return await removeWithData(ctx, task);
-      const warnings = task.spec.backup === undefined ? [] : await stopInOrder(ctx, task, request.query.force !== true);
-      const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, { type: 'task.remove', taskId: task.id });
-      return { ...change, ...(warnings.length > 0 && { warnings }) };
+      const removal =
+        request.query.volumes === true
+          ? await removeWithData(ctx, task)
+          : await removeWithoutData(ctx, task, request.query.force !== true);
+      const mayRun = whyMayStillRun(ctx, [task]);
+      if (mayRun === undefined) return removal;
+      return { ...removal, warnings: [...(removal.warnings ?? []), mayRun], isIncomplete: true };
     },
   );
 

@@ -7,5 +7,9 @@ export const TrashRef = Type.Object(
 );
 export type TrashRef = Static<typeof TrashRef>;
 
-export const RemovalView = Type.Object({ ...ChangeView.properties, trash: Type.Optional(TrashRef) });
+export const RemovalView = Type.Object({
+  ...ChangeView.properties,
+  trash: Type.Optional(TrashRef),
+  isIncomplete: Type.Optional(Type.Boolean({ description: 'it may still run on a machine that is out of reach' })),
+});
 export type RemovalView = Static<typeof RemovalView>;

@@ -1,5 +1,7 @@
 import type { MemberStatus } from '#core/membership/types.ts';
+import { peerName } from '#core/state/peer-name.ts';
 import { longestGraceMs } from '#core/state/restarts.ts';
+import { unlimitedLeasesInForce } from '#core/state/unlimited-leases.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -50,6 +52,26 @@ export async function checkFinalBackups(
   return warnings.length > 0 ? { warnings } : {};
 }
 
+// A busy machine is often suspected, and soon counts as alive or as dead.
+const mayAnswer = (status: MemberStatus | undefined): boolean => status === 'alive' || status === 'suspect';
+
+/** Says which of these tasks a machine that is out of reach may still run, because they have unlimited leases there. */
+export function whyMayStillRun({ driver: { peer } }: ApiContext, tasks: readonly TaskRecord[]): string | undefined {
+  const places = unlimitedLeasesInForce(peer.state())
+    .map(([, lease]) => lease)
+    .filter(({ taskId }) => tasks.some(({ id }) => id === taskId))
+    .filter(({ node }) => node !== peer.self && !mayAnswer(peer.members().get(node)?.status))
+    .map(({ name, node }) => `${name} on ${peerName(peer.state(), node)}`);
+  if (places.length === 0) return undefined;
+  return `the order is recorded, but takes effect only once its machine is in reach: ${[...new Set(places)].sort().join(', ')} may still run`;
+}
+
+/** Throws refused if `whyMayStillRun` names one of them. */
+export function expectStopped(ctx: ApiContext, tasks: readonly TaskRecord[]): void {
+  const reason = whyMayStillRun(ctx, tasks);
+  if (reason !== undefined) throw new TaskOrgError('refused', reason, { hint: 'task-org status shows the machine' });
+}
+
 /** Waits until no reachable machine has a replica of the task. Their final backups are recorded by then. */
 export async function untilGone(
   { driver, clock, data }: ApiContext,
@@ -57,8 +79,6 @@ export async function untilGone(
   hint = 'task-org ps -a; then the same again',
 ): Promise<void> {
   const { peer } = driver;
-  // A busy machine is often suspected, and soon counts as alive or as dead.
-  const mayAnswer = (status: MemberStatus | undefined): boolean => status === 'alive' || status === 'suspect';
   const left = () =>
     [...peer.facts()]
       .filter(([node]) => node === peer.self || mayAnswer(peer.members().get(node)?.status))

@@ -19,7 +19,7 @@ const TASK = {
   workdir: '',
   restart: { policy: 'always', backoffMs: 100, backoffCapMs: 30_000, maxAttempts: 0 },
   onNodeLoss: 'reschedule',
-  onPartition: 'keep',
+  onPartition: 'stop',
   stopSignal: 'SIGTERM',
   stopGraceMs: 10_000,
 };

@@ -167,6 +167,7 @@ test('the writes of a machine that was off reach the trash, and not the next tas
   writeFileSync(file(2), 'saved');
   await cluster.kill(2);
   await until('node2 is dead', WAIT_MS, async () => (await cluster.node(1, 2))?.status === 'dead');
+  await ok('cluster recover --force --dead node2');
   const deleted = await ok('rm -fv app');
   expect(deleted).toContain('until it can back them up');
   expect(await ok('restore app --trash --dry-run')).toContain('may be in no backup');

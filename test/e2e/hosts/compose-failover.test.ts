@@ -97,7 +97,9 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
       await expect(app.script(1, 'sudo task-org adopt --address 10.0.0.1:80 --dry-run')).rejects.toThrow(
         '--address: expected',
       );
-      const lines = readmeCommands('Move an application in', 0).join('\n');
+      const lines = readmeCommands('Move an application in', 0)
+        .map((line) => line.replace(/^(.+?) +# repeat until .*/, 'until $1; do sleep 1; done'))
+        .join('\n');
       report(await app.script(1, lines.replace('192.168.1.60', `${CLUSTER_ADDRESS} --yes`)));
       expect(await dockerHosts()).toEqual([]);
       expect(await taskOrg('up', '-d')).toMatch(/^(\S+ unchanged\n){6}$/);

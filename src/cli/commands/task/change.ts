@@ -41,6 +41,7 @@ export function changeCommands(program: Command): void {
       if (options.force) query.set('force', 'true');
       if (options.volumes) query.set('volumes', 'true');
       const change = await client.json<RemovalView>('DELETE', `/v1/tasks/${encodeURIComponent(t)}?${query}`);
+      if (change.isIncomplete) process.exitCode = 1;
       if (data !== null && options.volumes !== true)
         note(`the data of ${name} is kept; to remove it too: task-org volume rm ${name}`);
       else if (data !== null || change.trash !== undefined) noteDeletedData(change.trash);

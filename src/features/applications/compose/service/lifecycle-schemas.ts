@@ -61,7 +61,7 @@ export const StackRemoval = Type.Object({
   ...StackChange.properties,
   trash: Type.Optional(Type.Array(TrashRef)),
   kept: Type.Optional(Type.Array(Type.String(), { description: 'the data that stays because it was not named' })),
-  isIncomplete: Flag('some data that was to be deleted stays; the warnings say why'),
+  isIncomplete: Flag('some data that was to be deleted stays, or a service may still run; the warnings say why'),
 });
 export type StackRemoval = Static<typeof StackRemoval>;
 

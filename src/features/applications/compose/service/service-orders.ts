@@ -3,7 +3,7 @@ import { dataSetOf, newestBackup } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { ApiContext } from '#services/api/context.ts';
-import { checkFinalBackups, untilGone } from '#services/api/stop-task.ts';
+import { checkFinalBackups, expectStopped, untilGone } from '#services/api/stop-task.ts';
 import { look, viewSlot } from '#services/api/views.ts';
 import { seedPrefix } from '#features/data/project-volumes/document.ts';
 import { isHolder, isStopped, planStart, type StartOrder, stopWaves } from '../core/start-plan.ts';
@@ -27,6 +27,7 @@ export async function stopServices(api: ApiContext, name: string, request: StopR
   const { chosen } = chooseServices(api, name, request.services);
   if (request.timeout !== undefined) expectOrders(api, 'a timeout');
   await stopInWaves(api, stopWaves(chosen), request.timeout);
+  expectStopped(api, chosen);
   return { tasks: namesOf(chosen), ...(await checkFinalBackups(api, chosen)) };
 }
 
@@ -49,6 +50,7 @@ export async function killServices(
     const killed = candidates.filter((task) => !isStopped(task) || isStopping(task));
     await stopInWaves(api, [killed], 0);
     await stopInWaves(api, [holders]);
+    expectStopped(api, candidates);
     return { tasks: namesOf(killed), ...(await checkFinalBackups(api, [...killed, ...holders])) };
   }
   const targets = candidates.flatMap((task) =>

@@ -8,7 +8,7 @@ import { isCopy } from '#model/task-copy.ts';
 import { type ApiContext, expectVersion, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
-import { stopInOrder } from '#services/api/stop-task.ts';
+import { stopInOrder, whyMayStillRun } from '#services/api/stop-task.ts';
 import { seedPrefix } from '#features/data/project-volumes/document.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { removeServiceData, removeStack } from '../core/removal.ts';
@@ -70,6 +70,8 @@ export async function takeDown(
     hasTrash(api) && { trash: { seedPrefix: seedPrefix(name), sets, ...(unsaved.length > 0 && { unsaved }) } };
   const { index } = await proposeCommand(api, `stack ${name}`, removeStack, { name, data: chosen === 'all', ...trash });
   await untilApplied(api, index);
+  const mayRun = whyMayStillRun(api, tasks);
+  if (mayRun !== undefined) warnings.push(mayRun);
   // A client repeats the request if the first answer was lost.
   const entry = trashRefAt(api, index) ?? (chosen === 'all' ? lastEntryOf(api, name) : undefined);
   return {
@@ -77,7 +79,7 @@ export async function takeDown(
     ...(warnings.length > 0 && { warnings }),
     ...(entry && { trash: [entry] }),
     ...(some && { kept: [...some.kept] }),
-    ...(some?.warnings.length && { isIncomplete: true }),
+    ...((some?.warnings.length || mayRun) && { isIncomplete: true }),
   };
 }
 
