@@ -75,22 +75,15 @@ function putTaskName(state: ClusterState, before: TaskRecord | undefined, after:
   if (after !== undefined) state.taskNames.set(after.spec.name, after.id);
 }
 
-/** Every other field of a task's own record changes only together with one of these. */
-const META_FIELDS = [
-  'spec',
-  'imageVolumes',
-  'rollout',
-  'update',
-  'specVersion',
-  'desired',
-  'stopOrder',
-  'startCpuMs',
-  'need',
-] as const;
+/** Slots and decisions are records of their own. */
+function hasSameMeta(before: TaskRecord, after: TaskRecord): boolean {
+  const fields = Object.keys({ ...before, ...after }) as (keyof TaskRecord)[];
+  return fields.every((field) => field === 'slots' || field === 'decisions' || before[field] === after[field]);
+}
 
 function putTaskMeta(change: Change, id: TaskId, before: TaskRecord | undefined, after: TaskRecord | undefined): void {
-  const same = META_FIELDS.every((field) => before?.[field] === after?.[field]);
-  if (!same) change.puts.set(taskKey(id), after === undefined ? null : taskMeta(after));
+  if (after === undefined) change.puts.set(taskKey(id), null);
+  else if (before === undefined || !hasSameMeta(before, after)) change.puts.set(taskKey(id), taskMeta(after));
 }
 
 /** `after` is `before` with some decisions removed and new ones appended. */

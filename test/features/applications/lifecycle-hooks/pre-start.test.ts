@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { createCatalog } from '#core/state/catalog.ts';
 import { preStartStatus } from '#core/state/pre-start.ts';
-import { createState } from '#core/state/snapshot.ts';
+import { createState, restoreState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
 import { unmetDependency } from '#features/applications/compose/core/dependencies.ts';
 import { lifecycleHooksCore, recordPreStart } from '#features/applications/lifecycle-hooks/core.ts';
@@ -19,7 +19,18 @@ const WEB = { runtime: 'docker', image: 'web:1', preStart: [{ command: ['migrate
 function deployed(fields: Partial<TaskSpec> = {}) {
   const state = createState(createCatalog([lifecycleHooksCore]));
   const meta = () => ({ by: nodeId('n1'), at: wallMs(drafts.START + state.applied) });
-  const commit = (command: Command): boolean => apply(state, logIndex(state.applied + 1), command).result.ok;
+  const stored = new Map();
+  const commit = (command: Command): boolean => {
+    const { result, puts } = apply(state, logIndex(state.applied + 1), command);
+    for (const put of puts) stored.set(put.key, put);
+    return result.ok;
+  };
+  const afterRestart = () =>
+    restoreState(
+      [...stored.values()].filter(({ value }) => value !== null),
+      state.applied,
+      state.catalog,
+    );
   const run = (...all: drafts.Draft[]): void => {
     for (const draft of all) expect(commit({ ...meta(), ...draft } as Command), draft.type).toBe(true);
   };
@@ -39,7 +50,7 @@ function deployed(fields: Partial<TaskSpec> = {}) {
     };
     return commit(recordPreStart.create(meta(), body));
   };
-  return { state, first, run, record, status: (slot = 0) => preStartStatus(state, task(), slot).kind };
+  return { state, afterRestart, first, run, record, status: (slot = 0) => preStartStatus(state, task(), slot).kind };
 }
 
 it('lets one replica run the steps for all', () => {
@@ -47,6 +58,13 @@ it('lets one replica run the steps for all', () => {
   expect(record(1, false)).toBe(true);
   expect([record(0, false), record(0, true), status(0)]).toEqual([false, false, 'running']);
   expect([record(1, true), status(0), record(0, false)]).toEqual([true, 'succeeded', false]);
+});
+
+it('does not run them again after a restart of the peer', () => {
+  const { record, afterRestart } = deployed();
+  record(0, true);
+  const state = afterRestart();
+  expect(preStartStatus(state, state.tasks.get(taskId('web')) as TaskRecord, 0).kind).toBe('succeeded');
 });
 
 it('runs them for each replica of a global task', () => {
