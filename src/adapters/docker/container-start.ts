@@ -1,6 +1,7 @@
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { DesiredReplica, ObservedReplica } from '#core/reconcile/types.ts';
 import type { KillTarget } from '#model/boot-protocol.ts';
+import { pollUntil } from '#driver/retry.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { wallMs } from '#model/ids.ts';
 import { keepsLayer } from '#model/task-spec.ts';
@@ -50,6 +51,9 @@ export interface StartDependencies {
   readonly outsideQueue: <T>(work: () => Promise<T>) => Promise<T>;
 }
 
+const EXIT_POLL_MS = 100;
+/** A container that exits at once loses its cgroup before the engine shows it as ended, by seconds on a busy machine. */
+const EXIT_REPORT_MS = 10_000;
 /** Characters of the engine's warnings that are shown with the task. */
 const WARNING_LIMIT = 1024;
 
@@ -124,7 +128,7 @@ export async function startContainer(
       return await begin(api, id, beginning);
     });
     signal.throwIfAborted();
-    const observed = await learn(deps, replica, id, register);
+    const observed = await learn(deps, replica, id, register, signal);
     signal.throwIfAborted();
     const notes = [note, withoutFiles, made.warning].filter(Boolean).join('; ');
     return notes === '' ? observed : { ...observed, note: notes };
@@ -220,6 +224,7 @@ async function learn(
   replica: DesiredReplica,
   id: string,
   register: (how: KillTarget) => Promise<void>,
+  signal: AbortSignal,
 ): Promise<ObservedReplica> {
   const { api, engine, state, log } = deps;
   const { cgroupParent } = replica.spec;
@@ -240,23 +245,24 @@ async function learn(
     state.containers.set(replicaId, { id, target });
     await register(target);
   }
-  const seen = targetStands(target);
-  if (!seen && isRunning(now.State.Status)) {
-    const still = await inspect(api, id);
-    if (still && isRunning(still.State.Status)) {
-      // An engine in a virtual machine or another cgroup namespace: only it could end the replica.
-      if (replica.exclusive)
-        throw new TaskOrgError(
-          'runtime_failed',
-          `the cgroup of ${replicaId} cannot be seen, so it could not be fenced`,
-          {
-            hint: 'run the peer on the machine of the engine, as root, or set onPartition: keep',
-          },
-        );
-      log.warn({ copyId: replicaId }, 'the cgroup of a container cannot be seen: only the engine can end it');
-    }
+  const isUnseen = !targetStands(target) && isRunning(now.State.Status);
+  if (isUnseen && !(await endsWithin(api, id, replica.exclusive ? EXIT_REPORT_MS : 0, signal))) {
+    // An engine in a virtual machine or another cgroup namespace: only it could end the replica.
+    if (replica.exclusive)
+      throw new TaskOrgError('runtime_failed', `the cgroup of ${replicaId} cannot be seen, so it could not be fenced`, {
+        hint: 'run the peer on the machine of the engine, as root, or set onPartition: keep',
+      });
+    log.warn({ copyId: replicaId }, 'the cgroup of a container cannot be seen: only the engine can end it');
   }
   return asInspected(replica, now);
+}
+
+async function endsWithin(api: EngineApi, id: string, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
+  const hasEnded = async (): Promise<boolean> => {
+    const found = await inspect(api, id);
+    return !found || !isRunning(found.State.Status);
+  };
+  return (await pollUntil(hasEnded, { everyMs: EXIT_POLL_MS, timeoutMs, signal })) === true;
 }
 
 function asInspected(replica: DesiredReplica, of: Inspection): ObservedReplica {
