@@ -126,8 +126,13 @@ export function withStep(
     }
     case 'reload':
       return { ...history, undelivered: all };
-    case 'crash':
-      return { ...history, survivors: without(survivors, named) };
+    case 'crash': {
+      // Its own policy starts it again.
+      const restarts = situation.project.services.some(
+        ({ id, restart }) => named.includes(id) && restart !== undefined,
+      );
+      return restarts ? history : { ...history, survivors: without(survivors, named) };
+    }
     case 'stop':
       return { ...history, survivors: without(survivors, named), stopped: named };
     case 'restart':

@@ -168,6 +168,8 @@ const CLUSTER_FIELDS: ReadonlySet<string> = new Set([
 ]);
 const containerFields = (spec: TaskSpec): object => ({
   ...Object.fromEntries(Object.entries(spec).filter(([field]) => !CLUSTER_FIELDS.has(field))),
+  // Edited project files arrive in the same volumes.
+  volumes: spec.volumes.map(({ seed: _seed, ...mount }) => mount),
   ports: spec.ports.map(({ everyMachine: _everyMachine, explicit: _explicit, limited: _limited, ...port }) => port),
 });
 

@@ -105,6 +105,18 @@ describe('up', () => {
     expect([c.describe('app'), c.task('app').spec.dependsOn]).toEqual([expected, [{ task: 'cache' }]]);
   });
 
+  it('starts no service beside the old version of a dependency that it updates', () => {
+    const c = cluster();
+    c.deploy([service('db')]);
+    c.place('db');
+    const facts = new Map([[META.by, c.report('db', { specVersion: 1 })]]);
+    const waits = (isOrdered: boolean) =>
+      unmetDependency(c.state, facts, [{ task: 'db', condition: 'healthy' }], isOrdered) !== undefined;
+    expect(waits(true)).toBe(false);
+    c.deploy([service('db', { args: ['new'] })]);
+    expect([waits(true), waits(false)]).toEqual([true, false]);
+  });
+
   it.each([
     [{}, 'running pending 2'],
     // As a commit deploys it. Were it stopped, no later commit would run it.

@@ -111,3 +111,15 @@ it('offers them through an update that only keeps a loopback port open on other 
   publish({ ...port, everyMachine: true, limited: true });
   expect([task().specVersion, filesFor(state, SET)?.container]).toEqual([3, SAVED.container]);
 });
+
+it('offers them through an update that only delivers edited project files', () => {
+  const { state, run, task } = deployed();
+  const deliver = (seed: string) => {
+    const volumes = [{ name: 'config', path: '/config', readOnly: true, seed }];
+    expect(run({ type: 'task.update', taskId: task().id, spec: { ...task().spec, volumes } } as Draft)).toBe(true);
+  };
+  deliver('first');
+  run(saveFiles.create(META, { set: SET, saved: { ...SAVED, origin: { ...SAVED.origin, specVersion: 2 } } }));
+  deliver('second');
+  expect([task().specVersion, filesFor(state, SET)?.container]).toEqual([3, SAVED.container]);
+});

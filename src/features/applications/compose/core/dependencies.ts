@@ -15,16 +15,23 @@ const GOALS = { started: 'start', healthy: 'be healthy', completed: 'complete' }
 
 type Facts = ReadonlyMap<NodeId, Pick<NodeFacts, 'copies'>>;
 
-/** Why a replica with these dependencies may not start yet. */
+const awaitsUpdate = (task: TaskRecord, slot: number): boolean =>
+  task.update?.status === 'updating' && task.rollout?.held.some(({ slots }) => slots.includes(slot)) === true;
+
+/** Why a replica with these dependencies may not start yet. If its start `isOrdered`, replicas that an update will replace do not count. */
 export function unmetDependency(
   state: ClusterState,
   facts: Facts,
   dependencies: readonly Dependency[],
+  isOrdered = false,
 ): { readonly reason: string; readonly cause: ReplicaCause } | undefined {
   for (const { task: name, condition = 'started', required = true } of dependencies) {
     const task = taskNamed(state, name);
     const isMet = (slot: SlotRecord): boolean =>
-      task !== undefined && meets(facts, task, slot, condition) && !hasFailedPreStart(state, task, slot.slot);
+      task !== undefined &&
+      meets(facts, task, slot, condition) &&
+      !hasFailedPreStart(state, task, slot.slot) &&
+      !(isOrdered && awaitsUpdate(task, slot.slot));
     // One working replica serves its dependents, but a job is complete only when all are.
     if (task?.slots.every(isMet) || (condition !== 'completed' && task?.slots.some(isMet))) continue;
     const obstacle = obstacleOf(facts, task, condition);

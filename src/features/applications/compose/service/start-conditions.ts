@@ -11,7 +11,7 @@ import { taskAt } from '#model/task-update.ts';
 import type { PreStartHook } from '#ports/replica-hooks.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { dependenciesToAwait, type Start, unmetDependency } from '../core/dependencies.ts';
+import { dependenciesToAwait, hasMoved, type Start, unmetDependency } from '../core/dependencies.ts';
 import { claimOneShotStart, earlierRun, type RunEnd } from '../core/one-shots.ts';
 
 // What the start of a service's replica waits for, and what rules it out.
@@ -41,7 +41,7 @@ export async function untilDependenciesMet(
       facts,
       waitedMs: ctx.clock.mono() - since,
     });
-    const unmet = unmetDependency(state, facts, awaited);
+    const unmet = unmetDependency(state, facts, awaited, after === undefined && !hasMoved(task, slot));
     if (unmet?.reason !== reported) onProgress(unmet?.reason ?? '', unmet?.cause);
     if (unmet === undefined) return;
     reported = unmet.reason;
