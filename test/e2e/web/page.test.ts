@@ -232,7 +232,7 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
       .getByText(new RegExp(`reading 17.*${node} does not answer`, 's'))
       .waitFor();
     await checkView('logs-dead');
-    await cluster.call(1, 'POST', '/v1/tasks/sensor/stop');
+    await expect(cluster.call(1, 'POST', '/v1/tasks/sensor/stop')).rejects.toThrow('may still run');
     await follow('Overview');
     await card(`Failover of ${node}`)
       .getByText(/notes runs on node/)
