@@ -69,7 +69,9 @@ describe('a command without flags', () => {
       'jobs/once',
       {
         spec: {
-          tasks: [{ spec: { ...TASK, cpus: 1, command: [], args: ['true'], restart: { policy: 'no' } } }],
+          tasks: [
+            { spec: { ...TASK, onPartition: 'keep', cpus: 1, command: [], args: ['true'], restart: { policy: 'no' } } },
+          ],
           priority: 0,
           retries: 0,
           retryDelayMs: 1000,
