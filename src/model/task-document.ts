@@ -23,7 +23,7 @@ import { readDomains } from './task-document-domains.ts';
 import { readCpus } from './cpuset.ts';
 import { resourceIssues } from './task-resources.ts';
 import { withNetworking } from './task-network.ts';
-import { isReproducible, mountIssues } from './task-mounts.ts';
+import { foldersOf, isReproducible, mountIssues } from './task-mounts.ts';
 import { namespaceIssues } from './task-namespaces.ts';
 import { pinningHostPaths } from './host-access.ts';
 import { writesSharedStorage } from './shares.ts';
@@ -111,7 +111,8 @@ function soundFields(input: Record<string, unknown>, issues: readonly FieldIssue
 function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue[]): TaskSpec {
   const runtime = doc.runtime ?? (raw.image === undefined ? 'process' : 'docker');
   const volumes = readVolumes(doc, issues);
-  const hasVolumes = Array.isArray(raw.volumes) && raw.volumes.length > volumes.filter(isReproducible).length;
+  const withoutData = volumes.filter((volume) => isReproducible(volume) || volume.from !== undefined);
+  const hasVolumes = Array.isArray(raw.volumes) && raw.volumes.length > withoutData.length;
   const replication = readReplication(doc.replication, issues);
   const hasData = hasVolumes || replication !== undefined;
   const everyMs = replication && REPLICATED_BACKUP_EVERY_MS;
@@ -126,7 +127,8 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   issues.push(...resourceIssues({ ...container, ...cpus, memoryBytes }));
   const labels = Object.entries(doc.labels ?? {}).map(([name, v]) => [name, typeof v === 'object' ? '' : String(v)]);
   checkWhatRuns(runtime, raw, command, memoryBytes, issues);
-  const isSoleWriter = hasData || doc.group !== undefined || asksForBackup(raw.backup);
+  const sharesVolumes = doc.group !== undefined || foldersOf({ volumes }).length > 0;
+  const isSoleWriter = hasData || sharesVolumes || asksForBackup(raw.backup);
   return {
     name: doc.name ?? '',
     runtime,

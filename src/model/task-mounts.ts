@@ -1,7 +1,8 @@
 import type { FieldIssue } from './errors.ts';
 import type { TaskSpec } from './task-spec.ts';
 
-// Volumes that a group shares, and volumes seeded from a project's files. See src/features/data/project-volumes/README.md.
+// Volumes that a group shares, volumes of folder tasks, and volumes seeded from a project's files.
+// See src/features/data/project-volumes/README.md.
 
 type Volume = TaskSpec['volumes'][number];
 
@@ -11,12 +12,22 @@ export const SEED_CONTENT = 'content';
 /** Any machine can rebuild it from its seed, so it needs no backup. */
 export const isReproducible = (volume: Volume): boolean => volume.seed !== undefined && volume.readOnly;
 
+/** The mounts whose data is the task's or its group's: all but those of folder tasks. */
+export const ownMounts = (spec: Pick<TaskSpec, 'volumes'>): Volume[] =>
+  spec.volumes.filter(({ from }) => from === undefined);
+
+/** The names of the folder tasks whose volumes it mounts, each once. */
+export const foldersOf = (spec: Pick<TaskSpec, 'volumes'>): string[] => [
+  ...new Set(spec.volumes.flatMap(({ from }) => from ?? [])),
+];
+
+/** Whether it is a volume of the group's owner. */
 export const isShared = (spec: TaskSpec, volume: Volume): boolean =>
-  spec.group !== undefined && !isReproducible(volume);
+  spec.group !== undefined && volume.from === undefined && !isReproducible(volume);
 
 /** Declared volumes whose data only a backup of this task would protect. */
 export const ownDataVolumes = (spec: Pick<TaskSpec, 'group' | 'volumes'>): Volume[] =>
-  spec.group === undefined ? spec.volumes.filter((volume) => !isReproducible(volume)) : [];
+  spec.group === undefined ? ownMounts(spec).filter((volume) => !isReproducible(volume)) : [];
 
 export const holdsVolume = (spec: Pick<TaskSpec, 'group' | 'volumes'>, volume: string): boolean =>
   ownDataVolumes(spec).some(({ name }) => name === volume);
@@ -28,8 +39,28 @@ export const OWNER_COMMAND = ['sleep', '2147483647'];
 export const isAddedOwner = ({ runtime, service, command }: TaskSpec): boolean =>
   runtime === 'process' && service === undefined && command.join() === OWNER_COMMAND.join();
 
-export function mountIssues({ name, group, volumes, backup, onPartition }: TaskSpec): FieldIssue[] {
+function folderIssues(spec: TaskSpec): FieldIssue[] {
   const issues: FieldIssue[] = [];
+  const refuse = (path: string, message: string): void => void issues.push({ path, message });
+  for (const [i, { name, from, seed }] of spec.volumes.entries()) {
+    if (from === undefined) continue;
+    if (from === spec.name || from === spec.group)
+      refuse(`volumes[${i}].from`, `leave it out: the task has the volumes of ${from} without it`);
+    if (seed !== undefined) refuse(`volumes[${i}].seed`, `set it on ${from}, which owns the volume`);
+    if (spec.volumes.some((other) => other.name === name && other.from !== from))
+      refuse(`volumes[${i}].name`, `${name} also names a volume that is not from ${from}; rename one of them`);
+  }
+  const [folder] = foldersOf(spec);
+  if (folder === undefined) return issues;
+  if (spec.mode === 'global')
+    refuse('mode', `a global task runs on every machine, but the volume of ${folder} is on one`);
+  if (spec.onPartition !== 'stop') refuse('onPartition', `expected stop: a user of ${folder} never runs twice`);
+  return issues;
+}
+
+export function mountIssues(spec: TaskSpec): FieldIssue[] {
+  const { name, group, volumes, backup, onPartition } = spec;
+  const issues = folderIssues(spec);
   for (const [i, { subPath, seed, readOnly }] of volumes.entries()) {
     if (subPath !== undefined && /^\/|\0|(^|\/)\.\.(\/|$)/.test(subPath))
       issues.push({ path: `volumes[${i}].subPath`, message: 'expected a relative path without ..' });

@@ -64,8 +64,15 @@ export const MOUNT_OPTIONS = {
     Type.String({ pattern: SEED_PATTERN, description: 'Project files to deliver into it. Set by compose up.' }),
   ),
   importedFrom: Type.Optional(AbsolutePath('The host path that it replaces. Set by compose up --import-binds.')),
-  /** Since version 15. */
+  /** Since version 15, as is the next. */
   noCopy: Type.Optional(Type.Literal(true, { description: "true: do not fill it with the image's files." })),
+  from: Type.Optional(
+    Type.String({
+      pattern: NAME_PATTERN,
+      description: 'The task that holds the volume, which may be of another stack. This task runs beside it.',
+      expected: 'the name of a task',
+    }),
+  ),
 };
 
 export const MountPaths = Type.Array(CONTAINER_SPEC_FIELDS.binds.items.properties.target, {

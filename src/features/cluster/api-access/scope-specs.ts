@@ -118,7 +118,8 @@ const isVolumeOwner = (spec: TaskSpec): boolean =>
   spec.volumes.every(({ name, path }) => path === `/${name}`);
 
 function volumeProblem({ scope, stack, spec }: Subject, volume: TaskSpec['volumes'][number]): ReturnType<Rule> {
-  const { name, seed, subPath, importedFrom } = volume;
+  const { name, seed, subPath, importedFrom, from } = volume;
+  if (from !== undefined) return `${name} is a volume of the task ${from}`;
   const isBind = name.startsWith(`${stack}-`);
   if (!isBind && !name.startsWith(`${stack}_`) && (name !== MEMBER_VOLUMES || spec.runtime !== 'process'))
     return `${name} is not a volume of the stack`;
