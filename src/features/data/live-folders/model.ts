@@ -22,12 +22,19 @@ export const CheckQuery = Closed({
   stack: Type.Optional(Type.String({ maxLength: 63, description: 'the stack whose grants count' })),
   task: Type.Optional(Type.String({ maxLength: 128, description: 'or an existing task' })),
 });
-export const MountRequest = Closed({ ...DirectoryQuery.properties, ...TARGET });
+/** Only a folder that stands for a bind has these. It finds its data by them, and `task` and `path` name one user of it. */
+const BIND = {
+  stack: Type.Optional(Type.String({ maxLength: 63 })),
+  volume: Type.Optional(Type.String({ maxLength: 63, description: 'the volume that has the files of the bind' })),
+  subPath: Type.Optional(Type.String({ maxLength: 4096, description: 'their place in the volume' })),
+  mode: Type.Optional(Type.Literal('synced', { description: 'real files that are synchronized, instead of a mount' })),
+  copiedAt: Type.Optional(Type.Number({ description: 'the cluster knows the files that have not changed since then' })),
+};
+export const MountRequest = Closed({ ...DirectoryQuery.properties, ...TARGET, ...BIND });
 export type MountRequest = Static<typeof MountRequest>;
 
 const KNOWN = {
   ...MountRequest.properties,
-  stack: Type.Optional(Type.String()),
   isBind: Type.Optional(Type.Boolean({ description: 'the directory is the source of a bind that up delivers' })),
 };
 export const Folder = Type.Object({ ...KNOWN, access: Access });
@@ -40,7 +47,12 @@ export const FolderView = Type.Object({
 });
 export type FolderView = Static<typeof FolderView>;
 
-export const ServeRequest = Type.Object({ ...TARGET, replicaId: Type.String({ maxLength: 256 }), access: Access });
+export const ServeRequest = Type.Object({
+  ...TARGET,
+  ...BIND,
+  replicaId: Type.String({ maxLength: 256 }),
+  access: Access,
+});
 export type ServeRequest = Static<typeof ServeRequest>;
 
 export interface MountConfig {

@@ -1,19 +1,13 @@
-import { once } from 'node:events';
 import { readdir, realpath, rm, stat } from 'node:fs/promises';
-import { connect } from 'node:net';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream/promises';
-import { setTimeout as delay } from 'node:timers/promises';
 import { writeWhole } from '#adapters/data-dir/data-dir.ts';
 import { liveMounts } from '#adapters/host/mounts.ts';
 import { RELEASE } from '#adapters/host/own-release.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
-import { encodeCbor } from '#model/cbor.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { ignoreEnoent, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
-import { frame, splitFrames } from '#model/framing.ts';
+import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { allowAdvice, bindGrants, type Grantee, granteeOf, missingGrants } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -26,33 +20,28 @@ import { allowsTarget } from '#features/applications/host-access/service.ts';
 import { CHOICES_VERSION, recordLive } from '#features/data/project-volumes/core.ts';
 import { isAdoptedSeed, mayBeBindOf } from '#features/data/project-volumes/document.ts';
 import { release } from '../fuse/mount-point.ts';
-import { isDeletion, MAX_MESSAGE_BYTES } from '../fuse/protocol.ts';
 import {
   FILES,
   type Folder,
   type FolderView,
   MAX_FOLDERS,
-  METHOD_SERVE,
   type MountConfig,
   type MountRequest,
   type MountStatus,
 } from '../model.ts';
 import { type ComposeFileOf, DeletionGuard } from './deletions.ts';
 import { readFolders } from './list-file.ts';
-import { findVolume } from './serve.ts';
+import { Relay } from './relay.ts';
+import { findVolume } from './source.ts';
 
 const PROGRAM = new URL(
   import.meta.url.endsWith('.ts') ? '../fuse/mount-main.ts' : './folder-mounts.js',
   import.meta.url,
 );
-const RETRY_MS = 500;
 
 interface Entry {
   readonly folder: Folder;
-  readonly stopping: AbortController;
-  readonly guard: DeletionGuard;
-  /** Why the folder is not connected. The value is undefined while the folder is connected. */
-  problem: string | undefined;
+  readonly relay: Relay;
 }
 
 /** Keeps each live folder of this machine mounted, and connected to the machine that runs its task. */
@@ -72,7 +61,7 @@ export class Folders {
   }
 
   list(): FolderView[] {
-    return [...this.#entries.values()].map(({ folder: { access: _, ...folder }, problem }) => ({
+    return [...this.#entries.values()].map(({ folder: { access: _, ...folder }, relay: { problem } }) => ({
       ...folder,
       isConnected: problem === undefined,
       ...(problem && { problem }),
@@ -138,7 +127,7 @@ export class Folders {
 
   /** Disconnects all folders. They stay mounted, and return errors until an agent connects them again. */
   stop(): void {
-    for (const { stopping } of this.#entries.values()) stopping.abort();
+    for (const { relay } of this.#entries.values()) relay.stop();
     this.#link?.close();
   }
 
@@ -160,7 +149,7 @@ export class Folders {
   }
 
   async #remove(folder: Folder): Promise<void> {
-    this.#entries.get(folder.directory)?.stopping.abort();
+    this.#entries.get(folder.directory)?.relay.stop();
     this.#entries.delete(folder.directory);
     try {
       await this.#configure();
@@ -193,81 +182,24 @@ export class Folders {
 
   #start(folder: Folder): void {
     const guard = new DeletionGuard(this.#api, folder, this.#fileOf);
-    const entry: Entry = { folder, guard, stopping: new AbortController(), problem: 'connecting' };
-    this.#entries.get(folder.directory)?.stopping.abort();
-    this.#entries.set(folder.directory, entry);
-    void (async () => {
-      while (!entry.stopping.signal.aborted) {
-        const problem = await this.#relay(entry).then(
-          () => 'the connection has ended',
-          (error: unknown) => toTaskOrgError(error).message,
-        );
-        if (problem !== entry.problem && !entry.stopping.signal.aborted)
-          this.#ctx.log.info({ directory: folder.directory, problem }, 'live folder is not connected');
-        entry.problem = problem;
-        await delay(RETRY_MS, undefined, { ref: false });
-      }
-    })();
+    this.#entries.get(folder.directory)?.relay.stop();
+    const relay = new Relay(folder, {
+      ctx: this.#ctx,
+      api: this.#api,
+      // The entry must be listed before the mount process is configured.
+      expectMounted: () => Promise.resolve().then(() => this.#expectMounted(folder.directory)),
+      expectAllowed: () => this.#expectAllowed(folder),
+      beforeDeletion: (node) => guard.beforeDeletion(node),
+    });
+    this.#entries.set(folder.directory, { folder, relay });
   }
 
-  /** Finds the task's replica. Throws unless its machine is alive, and the directory is still in place and allowed. */
-  #locate({ task: name, directory }: Folder) {
-    const { peer } = this.#ctx.driver;
+  /** A bind's folder needs no grant, because root has asked for it on this machine. */
+  #expectAllowed({ task, directory, volume }: Folder): void {
     expectInPlace(directory);
-    const task = taskNamed(peer.state(), name);
-    if (task === undefined) throw new TaskOrgError('not_found', `there is no task ${name}`);
-    if (missingGrants(bindGrants({ source: directory }), this.#allowedTo(granteeOf(task.spec))).length > 0)
+    const spec = volume === undefined ? taskNamed(this.#ctx.driver.peer.state(), task)?.spec : undefined;
+    if (spec && missingGrants(bindGrants({ source: directory }), this.#allowedTo(granteeOf(spec))).length > 0)
       throw new TaskOrgError('refused', `the allow-list no longer covers ${directory}`);
-    const { node, replicaId } = this.#api.remote.expectReplica(task, 0);
-    if (node !== peer.self && ['dead', 'left'].includes(peer.members().get(node)?.status ?? 'dead'))
-      throw new TaskOrgError('unreachable', `the machine of ${name} does not answer`);
-    return { node, replicaId };
-  }
-
-  /** Connects the mount to the task's machine, until either end fails or the task moves. */
-  async #relay(entry: Entry): Promise<void> {
-    const { directory, task, path, access } = entry.folder;
-    await this.#expectMounted(directory);
-    const { node, replicaId } = this.#locate(entry.folder);
-    const ending = new AbortController();
-    const signal = AbortSignal.any([entry.stopping.signal, ending.signal]);
-    const watch = setInterval(() => {
-      try {
-        if (this.#locate(entry.folder).node !== node) throw new TaskOrgError('aborted', `${task} has moved`);
-      } catch (error) {
-        ending.abort(error);
-      }
-    }, RETRY_MS);
-    try {
-      const stream = await this.#api.openStream(
-        node,
-        METHOD_SERVE,
-        encodeCbor({ task, path, replicaId, access }),
-        signal,
-      );
-      signal.addEventListener('abort', () => stream.abort(toTaskOrgError(signal.reason)));
-      signal.throwIfAborted();
-      const replies = stream.source[Symbol.asyncIterator]();
-      const greeting = await replies.next();
-      if (greeting.done) return;
-      const socket = connect({ path: join(this.#ctx.dataDir, FILES.data), signal });
-      await once(socket, 'connect');
-      socket.write(frame(Buffer.from(directory)));
-      socket.write(greeting.value);
-      await Promise.race([
-        pipeline({ [Symbol.asyncIterator]: () => replies }, socket),
-        pipeline(socket, async (requests) => {
-          for await (const { body } of splitFrames(requests, { prefixBytes: 0, maxBodyBytes: MAX_MESSAGE_BYTES })) {
-            entry.problem = undefined;
-            if (isDeletion(body)) await entry.guard.beforeDeletion(node);
-            await stream.write(frame(body));
-          }
-        }),
-      ]);
-    } finally {
-      clearInterval(watch);
-      ending.abort();
-    }
   }
 }
 
