@@ -13,33 +13,33 @@ describe('a folder of an adopted project', () => {
   mkdirSync(data);
   symlinkSync(data, link);
   const original = { path: link, copiedAt: Date.now() + 60_000 };
-  const files = [join(dir, 'compose.yaml')];
+  const own = [{ projectDirectory: dir, realPath: data, isWritten: true }];
   const using = (realPath: string, volume?: string) => [
     { who: 'the container c', realPath, volume, isWritten: false, isRunning: false },
   ];
 
   it('may be deleted if only an editor or a monitor mounts a folder above it', async () => {
-    expect(await reasonToKeep(original, [...using(dir), ...using('/')], files, ['/', dir])).toBeUndefined();
+    expect(await reasonToKeep(original, [...using(dir), ...using('/')], own, ['/', dir])).toBeUndefined();
   });
 
   it('stays if another container mounts it, a part of it, or a folder of data above it', async () => {
     for (const path of [data, join(data, 'part'), dir])
-      expect(await reasonToKeep(original, using(path), ['/elsewhere/compose.yaml'])).toBe('the container c mounts it');
+      expect(await reasonToKeep(original, using(path), [])).toBe('the container c mounts it');
   });
 
   it('stays if it is a volume that another container has, which Docker may list without a source', async () => {
-    expect(await reasonToKeep({ ...original, dockerVolume: 'a1' }, using('', 'a1'), files)).toBe(
+    expect(await reasonToKeep({ ...original, dockerVolume: 'a1' }, using('', 'a1'), own)).toBe(
       'the container c mounts it',
     );
   });
 
   it('stays if a file system is mounted in it', async () => {
     const point = Buffer.from(join(data, 'nas')).toString('latin1');
-    expect(await reasonToKeep(original, [], files, [point])).toBe('a file system is mounted there');
+    expect(await reasonToKeep(original, [], own, [point])).toBe('a file system is mounted there');
   });
 
   it('stays if it has changed', async () => {
-    expect(await reasonToKeep({ ...original, copiedAt: 0 }, [], files)).toContain('it has changed since the adoption');
+    expect(await reasonToKeep({ ...original, copiedAt: 0 }, [], own)).toContain('it has changed since the adoption');
   });
 });
 

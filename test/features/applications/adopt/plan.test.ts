@@ -33,6 +33,7 @@ describe('the fate of a bind', () => {
     });
     const all = await decideFates(binds, {
       files: ['/shop/compose.yaml'],
+      own: binds.map((one) => ({ ...one, project: 'shop', projectDirectory: '/shop' })),
       others: [],
       maxBytes: () => 10 * GIB,
       measure,
@@ -90,6 +91,20 @@ describe('the fate of a bind', () => {
       [bind('/data/media/new', { chosen: 'replicated' })],
       'replicated',
       other('/data/media', true),
+    ],
+    ['a folder below a backup tool', [bind('/srv/appdata/shop')], 'replicated', other('/srv/appdata', false)],
+    ['a folder below a file browser', [bind('/srv/appdata/shop/db')], 'replicated', other('/srv/appdata', true)],
+    [
+      "a backup tool's parent, and its own folder in that",
+      [bind('/srv/appdata', read), bind('/srv/appdata/shop')],
+      'pinned,replicated',
+      other('/srv/appdata/vault', true, { project: 'vault' }),
+    ],
+    [
+      "an editor's parent of other projects",
+      [bind('/opt/stacks')],
+      'pinned',
+      other('', true, { project: 'vault', projectDirectory: '/opt/stacks/vault' }),
     ],
     ['a folder with a share that no service binds', [bind('data', { hasShare: true })], 'host'],
     ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'replicated,replicated'],

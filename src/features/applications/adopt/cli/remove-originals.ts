@@ -20,7 +20,7 @@ import type { OriginalsList } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
 import { findOwnFiles, keepOwnFiles } from '../docker/container-files.ts';
-import { findOtherUsers, listOriginals } from '../plan/other-users.ts';
+import { findOtherUsers, findOwnUses, listOriginals } from '../plan/other-users.ts';
 
 // `adopt --remove-originals`: deletes what Docker has left of an adopted project, if the cluster has all of it.
 
@@ -73,7 +73,8 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const mayDelete = async (original: OriginalsList['items'][number]): Promise<boolean> => {
       if (!existsSync(original.path)) return false;
       const strangers = (await listContainers()).filter(({ Id }) => !own.some((info) => info.Id === Id));
-      const reason = await reasonToKeep(original, await findOtherUsers(client, project, strangers), project.files);
+      const users = await findOtherUsers(client, project, strangers);
+      const reason = await reasonToKeep(original, users, await findOwnUses(project));
       if (reason !== undefined) printWarnings([`${original.dockerVolume ?? original.path} stays: ${reason}`]);
       return reason === undefined;
     };

@@ -2,10 +2,11 @@ import { isAbsolute } from 'node:path';
 import { isMachinePath } from '#model/bind-imports.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
-import { overlaps } from '#model/host-paths.ts';
+import { isDataPath, overlaps } from '#model/host-paths.ts';
 import type { MountKind } from '#model/mount-kinds.ts';
 import type { TreeSize } from '../copy/mirror.ts';
 import { isMeantFor, type OtherUser } from './other-users.ts';
+import { isBelow, isParentOfApplications, type PathUse } from './parents.ts';
 
 // Decides what becomes of each bind of a project. The only I/O is through `BindContext.measure`.
 
@@ -35,6 +36,8 @@ export interface FoundBind {
 export interface BindContext {
   /** The project's Compose files. */
   readonly files: readonly string[];
+  /** The project's own mounts. */
+  readonly own: readonly PathUse[];
   readonly others: readonly OtherUser[];
   /** The peer's, with symbolic links resolved. */
   readonly dataDir?: string;
@@ -65,7 +68,13 @@ export async function decideFates(binds: readonly FoundBind[], ctx: BindContext)
   const fates: BindFate[] = [];
   // Enclosing folders come first.
   for (const bind of binds.toSorted((a, b) => a.path.length - b.path.length)) {
-    const outer = fates.find((one) => one.as !== 'inside' && !isMachinePath(one.bind.path) && contains(one.bind, bind));
+    const outer = fates.find(
+      (one) =>
+        one.as !== 'inside' &&
+        !isMachinePath(one.bind.path) &&
+        contains(one.bind, bind) &&
+        !(staysOnHost(one.as) && otherBelow(one.bind, ctx)),
+    );
     if (outer?.as === 'replicated') fates.push({ bind, as: 'inside', reason: `part of ${outer.bind.storedAs}` });
     else if (
       outer !== undefined &&
@@ -90,12 +99,25 @@ export async function decideFates(binds: readonly FoundBind[], ctx: BindContext)
 const isWritten = (bind: FoundBind, all: readonly FoundBind[]): boolean =>
   all.some((one) => one.isWritten && contains(bind, one));
 
+/** Returns a project whose files are below the bind, if the bind is a tool's mount of their parent. */
+function otherBelow({ realPath: folder }: FoundBind, { own, others }: BindContext): OtherUser | undefined {
+  const other = others.find(
+    ({ realPath, projectDirectory = '', project, isRunning, isWritten }) =>
+      (isRunning || project !== undefined) &&
+      ((isWritten && isBelow(realPath, folder)) || isBelow(projectDirectory, folder)),
+  );
+  return other && isParentOfApplications(folder, [...own, ...others]) ? other : undefined;
+}
+
 async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindContext): Promise<BindFate> {
   const isRelative = !isAbsolute(bind.storedAs);
   const { chosen } = bind;
   if (chosen !== undefined && staysOnHost(chosen)) return { bind, as: chosen, reason: CHOSEN };
   if (chosen === undefined && bind.isOnNetwork && !bind.isPerMachine)
     return { bind, as: 'shared', reason: 'it is on a network file system' };
+  // Only this machine has the live folders below such a parent.
+  const below = chosen === undefined && !bind.isPerMachine && isDataPath(bind.path) && otherBelow(bind, ctx);
+  if (below) return { bind, as: 'pinned', reason: `it contains the files of ${below.project ?? below.who}` };
   const obstacle = obstacleTo(bind, all, ctx);
   if (obstacle !== undefined && chosen !== undefined)
     throw new TaskOrgError('refused', `${bind.storedAs} cannot be ${chosen}: ${obstacle}`, {
@@ -127,7 +149,7 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
 function obstacleTo(
   bind: FoundBind,
   all: readonly FoundBind[],
-  { files, others, dataDir }: BindContext,
+  { own, others, dataDir }: BindContext,
 ): string | undefined {
   const parts = all.filter((one) => contains(bind, one));
   const written = isWritten(bind, all);
@@ -140,7 +162,8 @@ function obstacleTo(
   if (bind.hasShare && bind.chosen === undefined) return 'a network file system is mounted in it';
   if (parts.some((one) => one.isPerMachine)) return 'each machine has its own';
   if (parts.some((one) => one.kind === 'special')) return 'a socket or device in it is mounted';
-  const users = others.filter((one) => (written || one.isWritten) && isMeantFor(one, bind.realPath, files));
+  const uses = [...own, ...others];
+  const users = others.filter((one) => (written || one.isWritten) && isMeantFor(one, bind.realPath, uses));
   // By choosing a kind, the user may leave other containers with the old files, unless they would use the files during the copy.
   const other =
     users.find((one) => one.isRunning && (!written || isWithin(one.realPath, bind.realPath))) ??

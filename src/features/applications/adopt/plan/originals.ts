@@ -6,6 +6,7 @@ import { hasChangedSince } from '#features/data/project-volumes/client.ts';
 import { writeOriginals } from '../originals/record.ts';
 import { realPathOf } from './find-mounts.ts';
 import { isMeantFor, type OtherUser } from './other-users.ts';
+import type { PathUse } from './parents.ts';
 import type { Plan } from './plan.ts';
 import type { OriginalsList } from '../schemas.ts';
 
@@ -22,16 +23,17 @@ export async function recordOriginals(dataDir: string, plan: Plan, attempt: stri
   await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt: Date.now() });
 }
 
-/** Returns the reason, if any, why `adopt --remove-originals` must keep a volume or folder. `files` are the Compose files. */
+/** Returns the reason, if any, why `adopt --remove-originals` must keep a volume or folder. `own` are the project's mounts. */
 export async function reasonToKeep(
   { path, dockerVolume, copiedAt }: Pick<OriginalsList['items'][number], 'path' | 'dockerVolume' | 'copiedAt'>,
   others: readonly OtherUser[],
-  files: readonly string[],
+  own: readonly PathUse[],
   mounts: Iterable<string> = mountPoints(),
 ): Promise<string | undefined> {
   if (mayHangAt(path)) return 'it is on a share or a FUSE file system, which other machines may use';
   const realPath = await realPathOf(path);
-  const user = others.find((one) => (dockerVolume && one.volume === dockerVolume) || isMeantFor(one, realPath, files));
+  const uses = [...own, ...others];
+  const user = others.find((one) => (dockerVolume && one.volume === dockerVolume) || isMeantFor(one, realPath, uses));
   if (user !== undefined) return `${user.who} mounts it`;
   // Mount points are bytes, read as Latin-1.
   const raw = Buffer.from(realPath);

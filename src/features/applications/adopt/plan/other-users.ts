@@ -4,7 +4,6 @@ import { dirname, join } from 'node:path';
 import type Docker from 'dockerode';
 import { LABEL } from '#adapters/docker/container-spec.ts';
 import type { ApiClient } from '#client/api-client.ts';
-import { isMachinePath } from '#model/bind-imports.ts';
 import { ignoreNotFound } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
@@ -12,6 +11,7 @@ import { mayHangAt, resolveLocalLinks } from '#features/applications/host-access
 import { COMPOSE } from '../docker/containers.ts';
 import { isRunning, nameOf, projectOf } from '../docker/inventory.ts';
 import type { OriginalsList } from '../schemas.ts';
+import { isParentOfApplications, type PathUse } from './parents.ts';
 
 // Who else on this machine uses a project's paths and volumes.
 
@@ -19,14 +19,9 @@ import type { OriginalsList } from '../schemas.ts';
 const MAX_NEIGHBOURS = 200;
 
 /** A mount that another container has, or that another project's Compose files declare. */
-export interface OtherUser {
+export interface OtherUser extends PathUse {
   /** A description for messages, such as `the container web` or `the project shop`. */
   readonly who: string;
-  readonly project?: string | undefined;
-  /** The path is empty for a volume that only a Compose file names. */
-  readonly realPath: string;
-  readonly volume?: string | undefined;
-  readonly isWritten: boolean;
   readonly isRunning: boolean;
   /** The project's folder. It is set only for a project without containers. */
   readonly directory?: string;
@@ -34,16 +29,10 @@ export interface OtherUser {
   readonly isMoved?: boolean;
 }
 
-/**
- * Whether a mount exists in order to use the files at `path`. A mount of a system directory, or of a directory that also contains
- * the Compose `files`, does not count: it usually belongs to an editor, a monitor or a backup tool.
- */
-export const isMeantFor = ({ realPath }: OtherUser, path: string, files: readonly string[]): boolean =>
+/** Whether a mount exists in order to use the files at `path`. A tool's mount of a parent does not. `uses` are all mounts of the machine. */
+export const isMeantFor = ({ realPath }: OtherUser, path: string, uses: readonly PathUse[]): boolean =>
   realPath !== '' &&
-  (isWithin(realPath, path) ||
-    (isWithin(path, realPath) &&
-      (!isMachinePath(realPath) || ['/media', '/mnt'].includes(realPath)) &&
-      !files.some((file) => isWithin(file, realPath))));
+  (isWithin(realPath, path) || (isWithin(path, realPath) && !isParentOfApplications(realPath, uses)));
 
 export const listOriginals = async (client: ApiClient): Promise<OriginalsList['items']> =>
   (await client.get<OriginalsList>('/v1/moves/originals')).items;
@@ -61,8 +50,16 @@ export async function findOtherUsers(
   for (const info of counted) {
     const project = projectOf(info);
     const who = project === undefined || isRunning(info) ? `the container ${nameOf(info)}` : `the project ${project}`;
-    for (const { Source, Name: volume, RW: isWritten } of info.Mounts)
-      users.push({ who, project, realPath: Source, volume, isWritten, isRunning: isRunning(info) });
+    const common = {
+      who,
+      project,
+      service: info.Labels?.[`${COMPOSE}service`] ?? nameOf(info),
+      image: info.Image,
+      projectDirectory: project && info.Labels[`${COMPOSE}project.working_dir`],
+      isRunning: isRunning(info),
+    };
+    for (const { Source: realPath, Destination: target, Name: volume, RW: isWritten } of info.Mounts)
+      users.push({ ...common, realPath, target, volume, isWritten });
   }
   const directories = strangers.flatMap(({ Labels }) => Labels?.[`${COMPOSE}project.working_dir`] ?? []);
   const signature = signatureOf(own);
@@ -71,7 +68,6 @@ export async function findOtherUsers(
     if (other.name === own.name || hasContainers || signatureOf(other) === signature) continue;
     const common = {
       who: `the project in ${other.directory}`,
-      project: other.name,
       directory: other.directory,
       isRunning: false,
     };
@@ -89,17 +85,28 @@ export async function findOtherUsers(
       isRunning: false,
       isMoved: true,
     });
-  return await Promise.all(
-    users.map(async (one) => ({ ...one, realPath: one.realPath && (await resolveLocalLinks(one.realPath)) })),
-  );
+  return await withRealPaths(users);
 }
 
-function mountsOf({ services, model }: Project): Pick<OtherUser, 'realPath' | 'volume' | 'isWritten'>[] {
-  return [...services.values()].flatMap(({ volumes = [] }) =>
-    volumes.flatMap(({ type, source = '', read_only }) => {
+export const findOwnUses = (project: Project): Promise<PathUse[]> => withRealPaths(mountsOf(project));
+
+const withRealPaths = <Use extends PathUse>(uses: readonly Use[]): Promise<Use[]> =>
+  Promise.all(
+    uses.map(async (one) => ({
+      ...one,
+      realPath: one.realPath && (await resolveLocalLinks(one.realPath)),
+      projectDirectory: one.projectDirectory && (await resolveLocalLinks(one.projectDirectory)),
+    })),
+  );
+
+function mountsOf({ name: project, directory: projectDirectory, services, model }: Project): PathUse[] {
+  return [...services].flatMap(([service, { image, volumes = [] }]) =>
+    volumes.flatMap(({ type, source = '', target, read_only }) => {
       const { name: volume, driver_opts: options } = (type === 'volume' && model.volumes?.[source]) || {};
       const realPath = type === 'bind' ? source : options?.device?.startsWith('/') ? options.device : '';
-      return realPath || volume ? { realPath, volume, isWritten: !read_only } : [];
+      return realPath || volume
+        ? { project, projectDirectory, service, image, realPath, volume, target, isWritten: !read_only }
+        : [];
     }),
   );
 }

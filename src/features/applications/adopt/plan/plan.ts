@@ -43,7 +43,7 @@ import { isWithin } from '#model/host-access.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import { isDirectoryIn } from '../docker/container-files.ts';
-import { findOtherUsers } from './other-users.ts';
+import { findOtherUsers, findOwnUses } from './other-users.ts';
 
 // Plans an adoption: decides and checks as much as possible while Docker still runs the project, and changes nothing.
 
@@ -119,6 +119,7 @@ export async function planAdoption(
   const ctx: BindContext = {
     files: project.files,
     dataDir: await realpath(peer.dataDir).catch(() => peer.dataDir),
+    own: await findOwnUses(project),
     others: await findOtherUsers(
       client,
       project,
@@ -178,7 +179,7 @@ export async function planAdoption(
       containers.filter(({ isImageGone }) => !isImageGone).map(({ service, container }) => [service, container.Image]),
     ),
     keepStopped: notToStart(prepared, containers, flags.all === true, version),
-    ...(fates.some(({ as, bind }) => (as === 'host' || as === 'pinned') && bind.isWritten) && { bindsOn: peer.id }),
+    ...(fates.some(({ as, bind }) => as === 'pinned' || (as === 'host' && bind.isWritten)) && { bindsOn: peer.id }),
   };
   // A group's member has no holder of its own, so it needs its devices only if it starts.
   const placed = specs.filter(({ name, group }) => group === undefined || !request.keepStopped.includes(name));

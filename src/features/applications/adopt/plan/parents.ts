@@ -1,0 +1,62 @@
+import { basename } from 'node:path';
+import { isMachinePath } from '#model/bind-imports.ts';
+import { isWithin } from '#model/host-access.ts';
+import { outermost } from '#model/host-paths.ts';
+
+// Tells a folder that is merely above applications' data, as a backup tool or an editor mounts it, from one that projects share.
+
+/** A mount of a container, or one that a project's Compose files declare. */
+export interface PathUse {
+  readonly project?: string | undefined;
+  /** The path is empty for a volume that only a Compose file names. */
+  readonly realPath: string;
+  readonly volume?: string | undefined;
+  readonly isWritten: boolean;
+  /** The path in the container. */
+  readonly target?: string | undefined;
+  readonly service?: string | undefined;
+  readonly image?: string | undefined;
+  /** The folder of the project's Compose files. */
+  readonly projectDirectory?: string | undefined;
+}
+
+/** Projects are often named after the content that they share. */
+const CONTENT_WORDS = /^(app|books?|data|downloads?|files?|media|movies?|music|photos?|storage|torrents?|tv|usenet)$/;
+const STATE_TARGET = /^\/(config|etc|var\/lib)(\/|$)/;
+/** System directories that some owners use as their library. */
+const LIBRARY_ROOTS = ['/media', '/mnt'];
+const MIN_NAME_LENGTH = 3;
+
+export const isBelow = (path: string, folder: string): boolean => path !== folder && isWithin(path, folder);
+
+const toWords = (names: readonly string[]): string[] =>
+  names
+    .map((name) => name.toLowerCase().replace(/[^a-z0-9]/g, ''))
+    .filter((word) => word.length >= MIN_NAME_LENGTH && !CONTENT_WORDS.test(word));
+
+/** Whether a mount below `folder` holds an application's own files, judging by its name and by where the container has it. */
+function isApplicationFolder(use: PathUse, folder: string): boolean {
+  const { realPath, volume, target = '', project = '', service = '', image = '' } = use;
+  if (volume !== undefined || STATE_TARGET.test(target)) return true;
+  const names = toWords([project, service, basename(image).replace(/[:@].*/, '')]);
+  return toWords(realPath.slice(folder.length).split('/')).some((word) =>
+    names.some((name) => name.startsWith(word) || word.startsWith(name)),
+  );
+}
+
+/**
+ * A folder is a parent of applications if it is a system directory, contains a project's Compose files or another such parent, or if
+ * at least half of the folders that are mounted from it are applications' own. `uses` are all mounts of the machine.
+ */
+export function isParentOfApplications(folder: string, uses: readonly PathUse[]): boolean {
+  if (isMachinePath(folder) && !LIBRARY_ROOTS.includes(folder)) return true;
+  if (uses.some(({ projectDirectory }) => projectDirectory !== undefined && isWithin(projectDirectory, folder)))
+    return true;
+  const inner = outermost(
+    uses.flatMap(({ realPath }) => (realPath !== '' && isBelow(realPath, folder) ? realPath : [])),
+  );
+  const own = inner.filter((path) => uses.some((use) => use.realPath === path && isApplicationFolder(use, folder)));
+  if (own.length > 0 && own.length * 2 >= inner.length) return true;
+  // The subfolders of an application's own folder make no parent of it.
+  return inner.some((path) => !own.includes(path) && isParentOfApplications(path, uses));
+}
