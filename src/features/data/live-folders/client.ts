@@ -166,3 +166,5 @@ export async function unmountFolder(client: ApiClient, directory: string, whereF
 
 export const unmountCommand = (directory: string): string => `task-org volume unmount ${quoteWord(directory)}`;
 export { holdsDatabase, holdsSqliteWithoutWal, isPartOfDatabase } from './databases.ts';
+export { flushFolders } from './sync/client.ts';
+export { SMALL_FOLDER } from './sync/model.ts';
