@@ -115,6 +115,10 @@ export function requiredGrants(spec: TaskSpec): string[] {
     spec.securityOpt?.some((option) => !option.startsWith('no-new-privileges')) && 'unconfined',
     ...(spec.capAdd ?? []).map(capabilityName).map((name) => !FREE_CAPABILITIES.has(name) && `cap:${name}`),
     ...(spec.binds ?? []).flatMap(bindGrants),
+    // A shared folder has the files of a host path, so it takes the same grant.
+    ...spec.volumes.map(({ from, importedFrom, readOnly }) =>
+      from === undefined || importedFrom === undefined ? undefined : pathGrant(importedFrom, readOnly),
+    ),
   ];
   return [...new Set(grants.filter((grant) => typeof grant === 'string'))];
 }

@@ -14,6 +14,20 @@ export const MAX_ADOPTED_MOUNTS = 256;
 export const REMOTE_COPY_VERSION = 13;
 export const BACKUP_CHOICES = [...HISTORIES, 'off'] as const;
 
+/** First records version in which a folder that several stacks use can be replicated. */
+export const SHARED_FOLDERS_VERSION = 15;
+
+/** Says that a bind or a Docker volume is `subPath` of a shared folder, and that the folder's machine has this at `hostPath`. */
+export const FolderLink = Closed({
+  /** A path as in `binds`, or the name of a Docker volume. */
+  source: Str(1024),
+  isVolume: Type.Optional(Type.Literal(true)),
+  folder: Str(63),
+  subPath: Str(1024),
+  hostPath: Str(1024),
+});
+export type FolderLink = Static<typeof FolderLink>;
+
 /** What `adopt` decided. Every later `up` applies it to the project's files. */
 export const AdoptionChoices = Closed({
   replication: Type.Boolean(),
@@ -23,6 +37,10 @@ export const AdoptionChoices = Closed({
   }),
   /** The binds that are live folders, by the same paths. */
   live: Type.Optional(Type.Array(Str(1024), { maxItems: MAX_ADOPTED_MOUNTS })),
+  /** The mounts of folders that other stacks use too. Since version 15, like the next. */
+  folderLinks: Type.Optional(Type.Array(FolderLink, { maxItems: MAX_ADOPTED_MOUNTS })),
+  /** The stack is no project, but holds this folder for the stacks that use it. */
+  sharedFolder: Type.Optional(Closed({ path: Str(1024), dockerVolume: Type.Optional(Str(255)) })),
   /** The volumes of images. They are declared as anonymous volumes, so that they exist before any container does. */
   volumes: Type.Array(Closed({ service: Str(128), target: Str(1024) }), { maxItems: MAX_ADOPTED_MOUNTS }),
   /** Written up to version 14, and unused. The constraints of a deployed service name its machine. */

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import type { AdoptionChoices } from '#core/state/adoptions.ts';
+import type { AdoptionChoices, FolderLink } from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { overlaps } from '#model/host-paths.ts';
 import {
@@ -32,6 +32,7 @@ export interface EditedProject {
   readonly deployed: readonly DeployedTask[];
   readonly choices: AdoptionChoices | undefined;
   readonly importedBinds: readonly string[];
+  readonly folderLinks?: readonly FolderLink[];
   /** The sources of the stack's present binds of host paths. */
   readonly hostBinds: readonly string[];
   readonly seeds: Readonly<Record<string, string>>;
@@ -52,6 +53,7 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
   const project = {
     ...withChoices(load(edit), edit.choices),
     importedBinds: edit.importedBinds,
+    folderLinks: edit.folderLinks ?? [],
     knownVolumes: edit.knownVolumes,
   };
   const { diagnostics, model } = project;

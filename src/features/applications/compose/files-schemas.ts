@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { FolderLink } from '#core/state/adoptions.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
 
 // Bodies of the routes for a stack's stored Compose files. The answer to a PUT is `FilesDeployed` in schemas.ts.
@@ -145,6 +146,7 @@ export const StackIdentity = Type.Object({
     }),
     { description: 'for each machine on which up was run: the last folder' },
   ),
+  folderLinks: Type.Optional(Type.Array(FolderLink, { description: 'the shared folders that it may mount' })),
 });
 export type StackIdentity = Static<typeof StackIdentity>;
 

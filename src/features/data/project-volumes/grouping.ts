@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { isAddedOwner, isReproducible } from '#model/task-mounts.ts';
+import { isAddedOwner, isReproducible, ownMounts } from '#model/task-mounts.ts';
 
 // Decides which services form a group, given what is deployed already. Pure.
 
@@ -28,7 +28,7 @@ export const deployedTasks = (tasks: readonly TaskRecord[]): DeployedTask[] =>
       name,
       ...(service !== undefined && { service }),
       ...(group !== undefined && { group }),
-      volumes: volumes
+      volumes: ownMounts({ volumes })
         .filter((volume) => !isReproducible(volume))
         .map(({ name, readOnly, seed }) => ({ name, readOnly, ...(seed && { seed }) })),
       backsUpImageVolumes:

@@ -111,7 +111,8 @@ export async function prepare(
   const { stored, kept } = options;
   const replication = flags.replication ?? kept?.replication;
   setProjectReplication(loaded, replication);
-  const current = await withStoredVolumes(client, chosen);
+  // An adoption has chosen its shared folders, since the same path may have other files on its machine.
+  const current = { ...(await withStoredVolumes(client, chosen)), ...(adopting && { folderLinks: [] }) };
   if (flags.importBinds) await checkForUp(flags, () => expectOriginalsUnchanged(client, current));
   if (!adopting && !stored) await expectDataKept(client, current, flags, options.bindSources === undefined);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);

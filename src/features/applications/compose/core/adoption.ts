@@ -9,7 +9,7 @@ import { taskNamed } from '#core/state/task-named.ts';
 import { dataSetOf } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed, NodeIdSchema, Str } from '#model/record-schemas.ts';
-import { isReproducible } from '#model/task-mounts.ts';
+import { isReproducible, ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
@@ -34,7 +34,9 @@ export function holderSpecs(specs: readonly TaskSpec[], node: NodeId, choices?: 
         ...spec,
         constraints: [...spec.constraints, `node.id==${holderChoice(choices, spec.name)?.node ?? node}`],
         // Project files are delivered when the service starts, since Docker may still change them.
-        volumes: spec.volumes.filter((one) => !isReproducible(one)).map(({ seed: _seed, ...volume }) => volume),
+        volumes: ownMounts(spec)
+          .filter((one) => !isReproducible(one))
+          .map(({ seed: _seed, ...volume }) => volume),
       }),
     );
 }

@@ -5,6 +5,7 @@ import { isWithin } from '#model/host-access.ts';
 import { HOST_PATHS_VERSION, isDataPath, isPerMachine, overlaps } from '#model/host-paths.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { AbsolutePath } from '#model/task-container.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { removeStack } from './removal.ts';
 
@@ -31,7 +32,7 @@ export const trackImports: ApplyHook = {
       const spec = change.state.tasks.get(id)?.spec;
       if (spec?.stack === undefined) continue;
       const known = importedPaths(change.state, spec.stack);
-      const added = spec.volumes.flatMap(({ importedFrom: path }) => (path && !known.includes(path) ? path : []));
+      const added = ownMounts(spec).flatMap(({ importedFrom: path }) => (path && !known.includes(path) ? path : []));
       if (added.length > 0)
         bindImports.put(change, spec.stack, { paths: [...new Set([...known, ...added])].slice(0, MAX_IMPORTS) });
     }

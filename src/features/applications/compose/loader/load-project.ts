@@ -1,5 +1,5 @@
 import { basename, dirname, join, relative, resolve } from 'node:path';
-import type { AdoptionChoices } from '#core/state/adoptions.ts';
+import type { AdoptionChoices, FolderLink } from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { SourceScalar } from '#model/schema-coerce.ts';
 import type { KnownVolumes } from '#features/data/project-volumes/document.ts';
@@ -75,6 +75,8 @@ export interface Project {
   readonly importedBinds?: readonly string[];
   /** The named volumes that the cluster has of this project. The loader does not know them. */
   readonly knownVolumes?: KnownVolumes;
+  /** The cluster's shared folders that it may mount. The loader does not know them. */
+  readonly folderLinks?: readonly FolderLink[];
   /** Of an adopted project. The loader does not know them either. */
   readonly choices?: AdoptionChoices;
   readonly diagnostics: Diagnostics;

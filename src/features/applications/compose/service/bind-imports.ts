@@ -202,7 +202,7 @@ export function expectNoOutdatedBind(state: ClusterState, spec: TaskSpec): void 
 export function checkPathsOfOtherStacks(state: ClusterState, spec: TaskSpec): string[] {
   const usedBy = ({ binds = [], volumes }: TaskSpec): string[] => [
     ...binds.flatMap(({ source, readOnly, pinned, shared }) => (readOnly || pinned || shared ? [] : source)),
-    ...volumes.flatMap(({ importedFrom }) => importedFrom ?? []),
+    ...volumes.flatMap(({ importedFrom, from }) => (from === undefined && importedFrom) || []),
   ];
   const before = taskNamed(state, spec.name)?.spec;
   const added = isPerMachine(spec) ? [] : usedBy(spec).filter((path) => !before || !usedBy(before).includes(path));

@@ -9,6 +9,7 @@ import { newestSeed } from '#features/data/project-volumes/core.ts';
 import { deployedTasks, namedVolumesOf, storedVolumes } from '#features/data/project-volumes/document.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importedPaths } from '../core/bind-imports.ts';
+import { folderLinksOf } from '../core/shared-folders.ts';
 import { presentRevision, REVISIONS_VERSION, type RevisionRecord } from '../core/revisions.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
 import type { DeployFiles, StoredProject } from '../files-schemas.ts';
@@ -154,6 +155,7 @@ async function readStored(
     deployed: deployedTasks(tasks),
     choices: adoptions.get(state, name)?.choices,
     importedBinds: importedPaths(state, name),
+    folderLinks: folderLinksOf(state, name, api.self),
     hostBinds: tasks.flatMap(({ spec }) => spec.binds ?? []).map(({ source }) => source),
     images: [...facts.images, ...(stored.deployed?.images ?? [])],
     dockerNetworks: { ...stored.deployed?.dockerNetworks, ...facts.dockerNetworks },

@@ -11,6 +11,7 @@ import { nodeName } from '#services/api/views.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importRevision, presentRevision, REVISIONS_VERSION, RevisionRecord, revisionsOf } from '../core/revisions.ts';
+import { folderLinksOf, stacksUsing } from '../core/shared-folders.ts';
 import {
   DeployFiles,
   IDENTITY_VERSION,
@@ -65,13 +66,18 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   app.get(
     '/stacks/:name/identity',
     route('operator', "A stack's named volumes, and the folders that it was deployed from", StackIdentity, { params }),
-    async ({ params: { name } }) => {
+    async ({ params: { name }, permit }) => {
       const { peer } = api.driver;
       await api.driver.readCurrent();
       if (!clusterSupports(peer.state(), IDENTITY_VERSION))
         throw new TaskOrgError('not_found', 'the identity of a stack is kept once all machines are upgraded');
       const folders = Object.entries(findStored(api, name)?.project.deployed?.folders ?? {});
+      // A token that is limited to stacks learns only of the folders that its stack has.
+      const folderLinks = folderLinksOf(peer.state(), name, peer.self).filter(
+        ({ folder }) => permit === undefined || stacksUsing(peer.state(), folder).includes(name),
+      );
       return {
+        ...(folderLinks.length > 0 && { folderLinks }),
         volumes: await knownVolumes(api, name),
         unprotected: [...new Set(unprotectedVolumes(api, name).map(({ volume }) => volume))],
         folders: folders.map(([node, id]) => ({

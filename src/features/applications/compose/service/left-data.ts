@@ -13,7 +13,11 @@ import type { ServiceData } from '../files-schemas.ts';
 export const serviceDataOf = (specs: readonly TaskSpec[]): ServiceData[] =>
   specs.flatMap(({ name, service, group, image, volumes, binds = [] }) => {
     if (service === undefined) return [];
-    const stored = volumes.filter((one) => !isReproducible(one)).map((one) => ({ target: one.path, volume: one.name }));
+    // A shared folder is not the stack's own data, and counts as the host path that it replaces.
+    const stored = volumes.flatMap((one) => {
+      const volume = one.from === undefined ? one.name : one.importedFrom;
+      return volume === undefined || isReproducible(one) ? [] : { target: one.path, volume };
+    });
     const onHost = binds
       .filter(({ source, readOnly }) => !readOnly && isDataPath(source))
       .map(({ source, target }) => ({ target, volume: source }));

@@ -1,5 +1,5 @@
 import type { TaskRecord } from '#model/records.ts';
-import { isReproducible } from '#model/task-mounts.ts';
+import { isReproducible, ownMounts } from '#model/task-mounts.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { removeWithData } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
@@ -70,6 +70,6 @@ async function anonymousShare(
   if (spec.group !== undefined || spec.replicas > 1) return 'some';
   const disposable = [...anonymous, ...spec.volumes.filter(isReproducible)].map(({ name }) => `volume/${name}`);
   const stored = await partsOf(spec.name, AbortSignal.timeout(READ_BACKUP_MS));
-  const parts = [...spec.volumes.map(({ name }) => `volume/${name}`), ...stored];
+  const parts = [...ownMounts(spec).map(({ name }) => `volume/${name}`), ...stored];
   return parts.every((part) => disposable.includes(part)) ? 'all' : 'some';
 }

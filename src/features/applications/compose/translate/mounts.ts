@@ -9,11 +9,14 @@ import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind, declaredKind } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
 import { localVolumeOf } from './local-volumes.ts';
+import { type FolderMount, folderMountOf } from './shared-folders.ts';
 import { shareOf, withoutBindVolume } from './shares.ts';
 
 export interface SortedMounts {
   /** Volumes and project files: they move with the service. */
   readonly mounts: ClusterMount[];
+  /** Folders that other stacks use too. */
+  readonly folders: FolderMount[];
   /** Paths of the machine. */
   readonly binds: Bind[];
   /** Volumes on NFS and SMB servers. */
@@ -51,11 +54,13 @@ export function sortMounts(project: Project): Map<string, SortedMounts> {
 function sortByKind(project: Project, service: string, mounts: readonly Mount[]): SortedMounts {
   const sorted: SortedMounts = {
     mounts: [],
+    folders: [],
     binds: [],
     shares: [],
     tmpfsVolumes: [],
     tmpfs: [...(project.services.get(service)?.tmpfs ?? [])],
   };
+  const isGlobal = project.services.get(service)?.deploy?.mode === 'global';
   for (const written of mounts) {
     const mount = withoutBindVolume(project, written);
     const { type, source = '', target, read_only: readOnly = false, ...options } = mount;
@@ -63,7 +68,10 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
     const local = localVolumeOf(project, mount);
     const choice = type === 'bind' ? choiceFor(project, resolve(source)) : undefined;
     const importedFrom = type === 'bind' ? importOf(project, service, resolve(source)) : undefined;
-    if (share !== undefined) sorted.shares.push(share);
+    const folder = folderMountOf(project, mount);
+    if (folder !== undefined && isGlobal) sorted.binds.push({ source: folder.importedFrom, target, readOnly });
+    else if (folder !== undefined) sorted.folders.push(folder);
+    else if (share !== undefined) sorted.shares.push(share);
     else if (local && 'disk' in local) sorted.binds.push(local.disk);
     else if (local) sorted.tmpfsVolumes.push(local.tmpfs);
     else if (type === 'volume') {

@@ -9,11 +9,12 @@ import { STACK_LIMITS } from '../model.ts';
 import { groupNameOf } from './groups.ts';
 import { localVolumeGroup } from './local-volumes.ts';
 import { checkKindsFit } from './mount-kinds.ts';
-import { sortMounts, withTiedReaders } from './mounts.ts';
+import { type SortedMounts, sortMounts, withTiedReaders } from './mounts.ts';
 import { taskNameOf } from './names.ts';
 import { joinedServices, namespaceFields } from './namespaces.ts';
 import { decidingMember, replicationOf } from './replication.ts';
 import { type Fields, replicasOf, hasRestartPolicy, serviceFields } from './service.ts';
+import { asPinnedBind, isTiedToItsMachine } from './shared-folders.ts';
 import { checkSupport } from './support.ts';
 import { isSocketBind } from '#model/task-socket-view.ts';
 
@@ -106,8 +107,22 @@ export function serviceMounts(project: Project): ServiceMounts[] {
 
 /** Throws invalid_input with files and lines. A project with relative binds needs the `plan` of `prepareMounts` to be deployed. */
 export function translateProject(project: Project, plan = planMounts(project, serviceMounts(project))): StackDraft {
-  const { diagnostics } = project;
   const sorted = sortMounts(project);
+  const draft = translateMounted(project, plan, sorted);
+  const specs = draft.tasks.map(({ spec }) => spec);
+  const tied = specs.filter(isTiedToItsMachine).map(({ group, name }) => group ?? name);
+  let isChanged = false;
+  for (const { service = '', group, name } of specs) {
+    const mounts = sorted.get(service);
+    if (!mounts?.folders.length || !tied.includes(group ?? name)) continue;
+    sorted.set(service, { ...mounts, folders: [], binds: [...mounts.binds, ...mounts.folders.map(asPinnedBind)] });
+    isChanged = true;
+  }
+  return isChanged ? translateMounted(project, plan, sorted) : draft;
+}
+
+function translateMounted(project: Project, plan: MountPlan, sorted: ReadonlyMap<string, SortedMounts>): StackDraft {
+  const { diagnostics } = project;
   const tasks = plan.owners.flatMap((owner) => {
     const members = [...project.services].flatMap(([name, one]) =>
       plan.fields.get(name)?.group === owner.name ? one : [],
@@ -130,7 +145,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
   });
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
-    const { binds = [], shares = [], tmpfs = [], tmpfsVolumes = [] } = sorted.get(name) ?? {};
+    const { binds = [], folders = [], shares = [], tmpfs = [], tmpfsVolumes = [] } = sorted.get(name) ?? {};
     const fields = {
       ...serviceFields(project, name, service),
       ...namespaceFields(project, name, service),
@@ -139,6 +154,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
       tmpfs,
       tmpfsVolumes,
       ...plan.fields.get(name),
+      volumes: [...(plan.fields.get(name)?.volumes ?? []), ...folders],
     };
     const hasData =
       plan.verdicts.some((mount) => mount.service === name && !mount.survives) ||
@@ -156,6 +172,8 @@ export function translateProject(project: Project, plan = planMounts(project, se
       Object.assign(settings, { backup: 'off', onPartition: settings.onPartition ?? 'keep' });
     }
     tasks.push(...checked(project, service, { ...fields, ...settings }));
+    for (const { path: target, from } of folders)
+      mounts.push({ service: name, target, survives: true, reason: `in the shared folder ${from}` });
     for (const { target, share } of sharedMounts({ binds, shares }))
       mounts.push({ service: name, target, survives: true, reason: `shared: ${share}, wherever it can be mounted` });
     for (const { source, target, pinned } of binds.filter(({ shared }) => !shared)) {
