@@ -57,6 +57,7 @@ const entries = {
   'git-runner': 'src/features/applications/git/runner/main.ts',
   'view-server': 'src/features/applications/docker-socket/server/main.ts',
   'folder-mounts': 'src/features/data/live-folders/fuse/mount-main.ts',
+  'folder-tools': 'src/features/data/live-folders/fuse/tools-main.ts',
   'folder-server': 'src/features/data/live-folders/fuse/server-main.ts',
   'snapshot-server': 'src/features/applications/stack-copies/mount/server-main.ts',
   'volume-server': 'src/features/data/replication/server/main.ts',

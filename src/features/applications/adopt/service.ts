@@ -76,11 +76,6 @@ export function createAdoptService(
         ...timing,
         run: async () => (await watchOriginals())?.checkContainers() ?? 'healthy',
       },
-      {
-        kind: ORIGINAL_FAULTS.files,
-        ...timing,
-        run: async () => (await watchOriginals())?.checkFolders() ?? 'healthy',
-      },
     ],
     routes: (app, api) => {
       app.get(

@@ -1,5 +1,6 @@
 import type { InstalledService } from '#client/local-peer.ts';
 import { EXIT_CONFIGURATION } from '#model/boot-protocol.ts';
+import { commandLine, quote } from '#model/systemd-words.ts';
 
 export const UNIT = 'task-org-peer.service';
 
@@ -38,13 +39,6 @@ $nrconf{override_rc}{qr(^task-org-peer\\.service$)} = 0;
 const ORDER_WIREGUARD = `# Makes WireGuard tunnels stop after the peer. It starts no tunnel.
 ExecStartPost=-/bin/sh -c "systemctl start --no-block --job-mode=ignore-dependencies wg-quick.target 2>/dev/null"
 `;
-
-/** Quoting as in systemd.syntax(7); `%` starts a specifier. */
-const quote = (word: string): string =>
-  /^[\w/.=:,+-]+$/.test(word) ? word : JSON.stringify(word).replaceAll('%', '%%');
-/** Variables are expanded in arguments, but not in the program's path. */
-const commandLine = (words: readonly string[]): string =>
-  words.map((word, i) => quote(i === 0 ? word : word.split('$').join('$$'))).join(' ');
 
 export const renderOverride = (command: readonly string[]): string =>
   `[Service]\nExecStart=\nExecStart=${commandLine(command)}\n`;

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
@@ -7,6 +8,11 @@ export const METHOD_SERVE = 'live-folder.serve';
 export const MAX_FOLDERS = 16;
 /** The files in the data directory: the list of this machine's folders, and the mount process's two sockets. */
 export const FILES = { list: 'live-folders.json', control: 'live.sock', data: 'folders.sock' } as const;
+
+/** Marks the directory below the mount of a bind. */
+export const NOTICE_FILE = 'task-org-not-mounted.txt';
+/** The source in the mount table, by which a mount is recognized after a directory above it was moved. */
+export const mountSourceOf = (directory: string): string => `task-org:${hash('sha256', directory).slice(0, 16)}`;
 
 const Path = (description: string) =>
   Type.String({ pattern: '^/[^\\x00-\\x1f]*$', maxLength: HOST_ACCESS_LIMITS.pathLength, description });
@@ -21,6 +27,7 @@ export const CheckQuery = Closed({
   ...DirectoryQuery.properties,
   stack: Type.Optional(Type.String({ maxLength: 63, description: 'the stack whose grants count' })),
   task: Type.Optional(Type.String({ maxLength: 128, description: 'or an existing task' })),
+  isBind: Type.Optional(Type.Boolean({ description: 'it is the source of a bind, which needs no grant' })),
 });
 /** Only a folder that stands for a bind has these. It finds its data by them, and `task` and `path` name one user of it. */
 const BIND = {
@@ -33,12 +40,20 @@ const BIND = {
 export const MountRequest = Closed({ ...DirectoryQuery.properties, ...TARGET, ...BIND });
 export type MountRequest = Static<typeof MountRequest>;
 
+const OriginalState = Type.Object({
+  hasOriginal: Type.Optional(Type.Boolean({ description: "the directory's former files are still below the mount" })),
+  keptIn: Type.Optional(Type.String({ description: 'the directory with former files that the cluster may lack' })),
+});
+export type OriginalState = Static<typeof OriginalState>;
+
 const KNOWN = {
   ...MountRequest.properties,
+  ...OriginalState.properties,
   isBind: Type.Optional(Type.Boolean({ description: 'the directory is the source of a bind that up delivers' })),
 };
 export const Folder = Type.Object({ ...KNOWN, access: Access });
 export type Folder = Static<typeof Folder>;
+export const isMount = ({ mode }: Pick<Folder, 'mode'>): boolean => mode === undefined;
 
 export const FolderView = Type.Object({
   ...KNOWN,
@@ -54,6 +69,24 @@ export const ServeRequest = Type.Object({
   access: Access,
 });
 export type ServeRequest = Static<typeof ServeRequest>;
+
+/** A place in a running container that is to show `source`. Without `source`, it is to show no live folder. */
+export interface Attachment {
+  readonly container: string;
+  readonly pid: number;
+  readonly target: string;
+  readonly source?: string;
+  readonly readOnly: boolean;
+}
+
+export type ToolRequest =
+  | { readonly kind: 'attach'; readonly attachments: readonly Attachment[] }
+  | { readonly kind: 'settle-originals' | 'remove-originals'; readonly folders: readonly Folder[] };
+export interface ToolResult {
+  readonly errors: string[];
+  /** By directory. */
+  readonly originals: Readonly<Record<string, OriginalState>>;
+}
 
 export interface MountConfig {
   readonly folders: readonly Folder[];

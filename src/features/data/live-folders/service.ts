@@ -1,28 +1,92 @@
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { FastifyRequest } from 'fastify';
+import { Type } from 'typebox';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
+import { TaskOrgError } from '#model/errors.ts';
+import { type CheckResult, ORIGINAL_FAULTS } from '#model/machine-faults.ts';
+import { shortList } from '#model/short-list.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { route } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
 import type { FeatureService, Leftover } from '#services/feature-service.ts';
+import { isLocalRequest } from '#features/cluster/api-access/service.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { CheckQuery, DirectoryQuery, FILES, FolderView, METHOD_SERVE, MountRequest } from './model.ts';
+import { CheckQuery, DirectoryQuery, FILES, FolderView, isMount, METHOD_SERVE, MountRequest } from './model.ts';
 import type { ComposeFileOf } from './service/deletions.ts';
 import type { Folders } from './service/folders.ts';
 import { readFolders } from './service/list-file.ts';
+
+const CHECK_MS = 10_000;
+const Unmounted = Type.Object({
+  items: Type.Array(FolderView),
+  keptIn: Type.Optional(Type.String({ description: 'where the outdated original of a bind is now' })),
+});
+
+export interface LiveFolderService extends FeatureService {
+  list(): Promise<FolderView[]>;
+  mount(request: MountRequest): Promise<void>;
+  /** Leaves the path as it was before it became live, with its outdated original. */
+  giveBack(directory: string): Promise<void>;
+}
+
+/** Only root may use the socket of a peer that runs as root. */
+function expectLocal(request: FastifyRequest): void {
+  if (!isLocalRequest(request))
+    throw new TaskOrgError('forbidden', "only this machine's own socket may name the path of a bind", {
+      hint: 'run this on that machine as root, without --host or a context',
+    });
+}
+
+/** Reports what the owner has to look at: files that the cluster may lack, and containers that cannot see a folder. */
+async function checkFolders(folders: Folders): Promise<CheckResult> {
+  await folders.settle();
+  const [error] = folders.errors();
+  if (error !== undefined)
+    return {
+      affects: [],
+      cause: `a live folder is not complete: ${error}`.slice(0, 400),
+      remedy: "see the peer's log",
+    };
+  const kept = folders.list().flatMap(({ keptIn }) => (keptIn !== undefined && existsSync(keptIn) ? keptIn : []));
+  if (kept.length === 0) return 'healthy';
+  return {
+    affects: [],
+    cause: `${shortList(kept, 2)} has files that were changed before their folder became live, and that no service sees`,
+    remedy: 'copy those that you want into the folder beside it, and delete that directory',
+  };
+}
 
 /** Shows directories of tasks' volumes at paths of this machine. See README.md. */
 export function createLiveFolderService(
   ctx: FeatureContext,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
   fileOf: ComposeFileOf,
-): FeatureService {
+): LiveFolderService {
   let folders: Promise<Folders> | undefined;
+  const started = Promise.withResolvers<ApiContext>();
   const open = (api: ApiContext): Promise<Folders> =>
     (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, fileOf)));
   const list = async () => ({ items: (await folders)?.list() ?? [] });
   return {
+    list: async () => (await list()).items,
+    mount: async (request) => await (await open(await started.promise)).mount(request),
+    giveBack: async (directory) => void (await (await folders)?.unmount(directory, true)),
+    checks: [
+      {
+        kind: ORIGINAL_FAULTS.files,
+        everyMs: CHECK_MS,
+        raiseAfterMs: 0,
+        run: async () => (folders === undefined ? 'healthy' : await checkFolders(await folders)),
+      },
+    ],
+    // A container that binds a directory above a live folder must not start before that is mounted.
+    preStart: async (replica) => {
+      if (replica.spec.binds !== undefined && existsSync(join(ctx.dataDir, FILES.list)))
+        await (await open(await started.promise)).untilMounted();
+      return replica;
+    },
     routes: (app, api) => {
       const [answer, querystring] = [itemsOf(FolderView), DirectoryQuery];
       app.get('/live-folders', route('viewer', "The live folders of this peer's machine", answer), list);
@@ -36,12 +100,26 @@ export function createLiveFolderService(
         route('admin', "Mount a task's directory on an empty one of this peer's machine", answer, {
           body: MountRequest,
         }),
-        async ({ body }) => await (await open(api)).mount(body).then(list),
+        async (request) => {
+          if (request.body.volume !== undefined) expectLocal(request);
+          return await (await open(api)).mount(request.body).then(list);
+        },
       );
       app.delete(
         '/live-folders',
-        route('admin', 'Unmount a live folder', answer, { querystring }),
-        async ({ query }) => await (await open(api)).unmount(query.directory).then(list),
+        route('admin', 'Unmount a live folder', Unmounted, { querystring }),
+        async ({ query }) => {
+          const keptIn = await (await open(api)).unmount(query.directory);
+          return { ...(await list()), ...(keptIn && { keptIn }) };
+        },
+      );
+      app.delete(
+        '/live-folders/original',
+        route('admin', 'Delete the files that a bind had before it became a live folder', answer, { querystring }),
+        async (request) => {
+          expectLocal(request);
+          return await (await open(api)).removeOriginal(request.query.directory).then(list);
+        },
       );
     },
     onStream: (_from, method, ...rest) =>
@@ -49,6 +127,7 @@ export function createLiveFolderService(
         ? import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, withDataRoot, ...rest))
         : undefined,
     start: async (api) => {
+      started.resolve(api);
       if (existsSync(join(ctx.dataDir, FILES.list))) await open(api);
     },
     onRemoved: async () => {
@@ -62,7 +141,9 @@ export function createLiveFolderService(
 export function liveFolderLeftovers(dataDir: string): Leftover[] {
   const folders = readFolders(dataDir);
   const remove = async (): Promise<void> => {
-    folders.forEach((await import('./fuse/mount-point.ts')).release);
+    const { release } = await import('./fuse/mount-point.ts');
+    for (const folder of folders.filter(isMount)) release(folder);
+    await (await import('./service/boot-unit.ts')).keepBootUnit(dataDir, false);
     await rm(join(dataDir, FILES.list));
   };
   return folders.length === 0

@@ -27,6 +27,7 @@ import { uploadAll } from './upload.ts';
 
 export { type EngineFindings, type FoundVolume, ignoreUnavailable, inspectEngine, locate } from './engine-findings.ts';
 export {
+  askLocalEngine,
   changesSince,
   checkImportable,
   expectUnused,

@@ -1,6 +1,7 @@
 import { lstat, opendir, readdir, realpath, stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import type Docker from 'dockerode';
 import { liveMounts, readMounts } from '#adapters/host/mounts.ts';
 import { homeDataDir, installedService } from '#client/local-peer.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
@@ -81,6 +82,10 @@ export interface Writer {
   readonly container: string;
   readonly isAbove: boolean;
 }
+
+/** Does nothing on a machine without an engine. Throws if the engine is there and does not answer. */
+export const askLocalEngine = async <T>(ask: (docker: Docker) => Promise<T>): Promise<T | undefined> =>
+  (await import('./local-engine.ts')).askEngine(true, ask);
 
 /** With `isRequired`, task-org's own containers count too, and an engine that is there must answer. */
 export async function findWriters(paths: readonly string[], isRequired: boolean): Promise<Writer[]> {

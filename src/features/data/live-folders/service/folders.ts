@@ -1,20 +1,20 @@
+import { existsSync } from 'node:fs';
 import { readdir, realpath, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeWhole } from '#adapters/data-dir/data-dir.ts';
-import { liveMounts } from '#adapters/host/mounts.ts';
-import { RELEASE } from '#adapters/host/own-release.ts';
+import { LIVE_FOLDER_TYPE, liveMounts, readMounts } from '#adapters/host/mounts.ts';
 import { groupOwner } from '#core/state/groups.ts';
+import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
-import { allowAdvice, bindGrants, type Grantee, granteeOf, missingGrants } from '#model/host-access.ts';
+import { allowAdvice, bindGrants, type Grantee, granteeOf, isWithin, missingGrants } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
-import { HelperLink } from '#services/helper-link.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { allowsTarget } from '#features/applications/host-access/service.ts';
 import { CHOICES_VERSION, recordLive } from '#features/data/project-volumes/core.ts';
@@ -24,24 +24,33 @@ import {
   FILES,
   type Folder,
   type FolderView,
+  isMount,
   MAX_FOLDERS,
-  type MountConfig,
   type MountRequest,
   type MountStatus,
+  mountSourceOf,
 } from '../model.ts';
+import { keepBootUnit } from './boot-unit.ts';
 import { type ComposeFileOf, DeletionGuard } from './deletions.ts';
 import { readFolders } from './list-file.ts';
+import { linkToMountProcess, type MountLink } from './mount-process.ts';
 import { Relay } from './relay.ts';
 import { findVolume } from './source.ts';
+import { runTool, updateContainers } from './tools.ts';
 
-const PROGRAM = new URL(
-  import.meta.url.endsWith('.ts') ? '../fuse/mount-main.ts' : './folder-mounts.js',
-  import.meta.url,
-);
+/** A synchronized folder keeps its own owner and mode. */
+const NO_ACCESS = { uid: 0, gid: 0, mode: 0 };
+
+interface FolderUser {
+  readonly stack?: string;
+  readonly task?: string;
+  readonly isBind?: boolean;
+}
 
 interface Entry {
-  readonly folder: Folder;
-  readonly relay: Relay;
+  folder: Folder;
+  /** Only a mount has one. */
+  readonly relay?: Relay;
 }
 
 /** Keeps each live folder of this machine mounted, and connected to the machine that runs its task. */
@@ -50,7 +59,10 @@ export class Folders {
   readonly #api: ApiContext;
   readonly #fileOf: ComposeFileOf;
   readonly #entries = new Map<string, Entry>();
-  #link: HelperLink<MountConfig, MountStatus> | undefined;
+  #link: MountLink | undefined;
+  /** The mounts that `settle` has dealt with. */
+  #settled = new Set<string>();
+  #errors: readonly string[] = [];
   readonly #inTurn = serialQueue();
 
   constructor(ctx: FeatureContext, api: ApiContext, fileOf: ComposeFileOf) {
@@ -58,29 +70,38 @@ export class Folders {
     this.#ctx = ctx;
     this.#api = api;
     for (const folder of readFolders(ctx.dataDir)) this.#start(folder);
+    // The boot unit names the program of this release.
+    this.#inTurn(() => this.#save(this.#folders()))
+      .then(() => this.settle())
+      .catch((error: unknown) => ctx.log.warn({ error: String(error) }, 'live folders are not all mounted'));
   }
 
   list(): FolderView[] {
-    return [...this.#entries.values()].map(({ folder: { access: _, ...folder }, relay: { problem } }) => ({
-      ...folder,
-      isConnected: problem === undefined,
-      ...(problem && { problem }),
-    }));
+    return [...this.#entries.values()].map(({ folder: { access: _, ...folder }, relay }) => {
+      const problem = relay?.problem;
+      return { ...folder, isConnected: problem === undefined, ...(problem && { problem }) };
+    });
   }
 
-  /** Throws unless this machine may mount a live folder at `directory` for that stack or task. */
-  async check(directory: string, { stack, task }: { readonly stack?: string; readonly task?: string }): Promise<void> {
+  /** Throws unless this machine may mount a live folder at `directory` for that stack or task. A bind needs no grant. */
+  async check(directory: string, { stack, task, isBind = false }: FolderUser): Promise<void> {
     const { peer } = this.#ctx.driver;
-    const ofStack = stack === undefined ? undefined : ({ kind: 'stack', name: stack } as const);
-    const grantee = task === undefined ? ofStack : granteeOf(findTaskOrContainer(peer, task).spec);
     const refusal = (problem: string, hint: string) => new TaskOrgError('refused', `${directory} ${problem}`, { hint });
     if (process.getuid?.() !== 0) throw refusal('cannot be mounted', 'a live folder needs a peer that runs as root');
-    if (this.#entries.has(directory)) return;
-    const other = [await realpath(this.#ctx.dataDir), ...this.#entries.keys()].find((one) => overlaps(one, directory));
+    const known = this.#entries.get(directory)?.folder;
+    if (known !== undefined && isMount(known)) return;
+    if (!existsSync('/dev/fuse')) throw refusal('cannot be mounted', 'a live folder needs /dev/fuse');
+    const mounted = this.#folders().filter(isMount);
+    const taken = [await realpath(this.#ctx.dataDir), ...mounted.map((one) => one.directory)];
+    const other =
+      taken.find((one) => overlaps(one, directory)) ??
+      readMounts().find(({ point }) => point !== directory && isWithin(point, directory))?.point;
     if (other !== undefined) throw refusal(`overlaps ${other}`, 'choose another directory');
-    if (!(await allowsTarget({ source: directory }, this.#allowedTo(grantee))))
+    const ofStack = stack === undefined ? undefined : ({ kind: 'stack', name: stack } as const);
+    const grantee = task === undefined ? ofStack : granteeOf(findTaskOrContainer(peer, task).spec);
+    if (!isBind && !(await allowsTarget({ source: directory }, this.#allowedTo(grantee))))
       throw refusal('is not allowed on this machine', allowAdvice(bindGrants({ source: directory }), grantee));
-    if (this.#entries.size >= MAX_FOLDERS)
+    if (mounted.length >= MAX_FOLDERS)
       throw refusal(`cannot be mounted: a machine has at most ${MAX_FOLDERS} live folders`, 'unmount one');
   }
 
@@ -89,45 +110,160 @@ export class Folders {
     return [...allowList.entries(), ...allowList.entries(grantee)];
   }
 
-  /** Mounts a live folder, or gives an existing live folder a new target. Throws already_exists if a new directory has files. */
-  mount({ directory, path, task }: MountRequest): Promise<void> {
-    return this.#inTurn(async () => {
-      const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
-      if (isCopy(spec))
-        throw new TaskOrgError('refused', `${spec.name} is a temporary copy, and a live folder would outlive it`, {
-          hint: `take files out with task-org compose -p ${spec.stack} cp`,
-        });
-      const { volume } = findVolume(spec, path);
-      await this.check(directory, { task });
+  /**
+   * Makes a path live, or gives a live one a new target. A request with `volume` must come from root on this machine. Without it, a new
+   * directory that has files is refused with already_exists.
+   */
+  async mount(request: MountRequest): Promise<void> {
+    await this.#inTurn(async () => {
+      const known = this.#entries.get(request.directory)?.folder;
+      const folder = await (request.volume === undefined ? this.#ofTask(request, known) : this.#ofBind(request, known));
+      if (!sameValue(folder, known)) await this.#put(folder, known);
+    });
+    await this.settle();
+  }
+
+  /** Replaces a synchronized folder, whose edits have all been delivered, by a mount. */
+  async promote(directory: string): Promise<void> {
+    const copiedAt = this.#ctx.clock.wall();
+    await this.#inTurn(async () => {
       const known = this.#entries.get(directory)?.folder;
-      if (known?.task === spec.name && known.path === path) return;
-      const access = known?.access ?? (await inspectEmpty(directory));
-      const isBind = await this.#recordIfBind(spec, volume, directory);
-      const folder = { directory, task: spec.name, path, access, isBind, ...(spec.stack && { stack: spec.stack }) };
-      // The list is saved before the mount, so that a crash cannot leave an immutable directory that is not listed.
-      await this.#save([...this.#folders().filter((one) => one !== known), folder]);
-      this.#start(folder);
-      await this.#expectMounted(directory).catch(async (error: unknown) => {
-        if (known === undefined) await this.#remove(folder);
-        throw error;
+      if (known === undefined || isMount(known)) return;
+      const { mode: _, ...request } = known;
+      await this.#put(await this.#ofBind({ ...request, copiedAt }, undefined), known);
+    });
+    await this.settle();
+  }
+
+  async #ofTask({ directory, path, task }: MountRequest, known: Folder | undefined): Promise<Folder> {
+    const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
+    if (isCopy(spec))
+      throw new TaskOrgError('refused', `${spec.name} is a temporary copy, and a live folder would outlive it`, {
+        hint: `take files out with task-org compose -p ${spec.stack} cp`,
       });
+    const { volume } = findVolume(spec, path);
+    await this.check(directory, { task });
+    if (known?.task === spec.name && known.path === path) return known;
+    if (known?.volume !== undefined)
+      throw new TaskOrgError('refused', `${directory} shows ${known.task}:${known.path} already`, {
+        hint: 'choose another directory',
+      });
+    const access = known?.access ?? (await inspect(directory));
+    if (known === undefined && (await readdir(directory)).length > 0)
+      throw new TaskOrgError('already_exists', `${directory} is not empty`, {
+        hint: 'task-org volume mount delivers its files',
+      });
+    const isBind = await this.#recordIfBind(spec, volume, directory);
+    return { directory, task: spec.name, path, access, isBind, ...(spec.stack && { stack: spec.stack }) };
+  }
+
+  /** A folder that is mounted stays a mount. */
+  async #ofBind(request: MountRequest, known: Folder | undefined): Promise<Folder> {
+    const { mode: _mode, copiedAt: _copiedAt, ...target } = request;
+    if (known !== undefined && isMount(known)) return { ...known, ...target };
+    if (request.mode === 'synced' && process.getuid?.() !== 0)
+      throw new TaskOrgError('refused', `${request.directory} cannot be synchronized without a peer that runs as root`);
+    if (request.mode === 'synced' || known !== undefined) return { access: NO_ACCESS, ...request, ...known, ...target };
+    await this.check(request.directory, { isBind: true });
+    return { ...request, access: await inspect(request.directory) };
+  }
+
+  async #put(folder: Folder, known: Folder | undefined): Promise<void> {
+    // The list is saved before the mount, so that a crash cannot leave a locked directory that is not listed.
+    await this.#save([...this.#folders().filter((one) => one !== known), folder]);
+    this.#start(folder);
+    if (!isMount(folder)) return;
+    await this.#expectMounted(folder.directory).catch(async (error: unknown) => {
+      if (known !== undefined && isMount(known)) throw error;
+      await this.#remove(folder, true);
+      if (known !== undefined) await this.#put(known, undefined);
+      throw error;
     });
   }
 
-  unmount(directory: string): Promise<void> {
-    return this.#inTurn(async () => {
+  /** Returns the directory to which the original has moved, unless it is wanted `inPlace`. */
+  async unmount(directory: string, inPlace = false): Promise<string | undefined> {
+    const keptIn = await this.#inTurn(async () => {
+      await this.#followMoves();
       const folder = this.#entries.get(directory)?.folder;
-      if (folder !== undefined && (await this.#configure()).errors[directory] === undefined) expectInPlace(directory);
-      if (folder !== undefined) return await this.#remove(folder);
-      throw new TaskOrgError('not_found', `${directory} is no live folder`, {
-        hint: 'task-org volume mounts lists them',
-      });
+      if (folder === undefined)
+        throw new TaskOrgError('not_found', `${directory} is no live folder`, {
+          hint: 'task-org volume mounts lists them',
+        });
+      if (isMount(folder) && (await this.#configure()).errors[directory] === undefined) expectInPlace(directory);
+      return await this.#remove(folder, inPlace);
     });
+    for (const error of await updateContainers([directory]).catch((cause: Error) => [cause.message]))
+      this.#ctx.log.warn({ directory, error }, 'a container still has a live folder that was unmounted');
+    return keptIn;
+  }
+
+  async removeOriginal(directory: string): Promise<void> {
+    const [error] = await this.#inTurn(() =>
+      this.#onOriginals('remove-originals', (one) => one.directory === directory),
+    );
+    if (error !== undefined) throw new TaskOrgError('runtime_failed', error);
+  }
+
+  /** Mounts all folders, reports the changes of their originals, and shows them to running containers. It is cheap if no mount is new. */
+  settle(): Promise<void> {
+    return this.#inTurn(async () => {
+      await this.#followMoves();
+      const mounted = this.#folders().filter(isMount);
+      if (mounted.length > 0) await this.#configure();
+      const devices = new Map(readMounts().map(({ point, device }) => [point, device]));
+      const versionOf = ({ directory }: Folder): string => `${devices.get(directory)} ${directory}`;
+      const inPlace = liveMounts();
+      const added = mounted.filter((one) => inPlace.includes(one.directory) && !this.#settled.has(versionOf(one)));
+      this.#errors =
+        added.length === 0
+          ? []
+          : [
+              ...(await updateContainers(added.map(({ directory }) => directory)).catch((cause: Error) => [
+                cause.message,
+              ])),
+              ...(await this.#onOriginals('settle-originals', (one) => added.includes(one))),
+            ];
+      if (this.#errors.length === 0) this.#settled = new Set(mounted.map(versionOf));
+    });
+  }
+
+  async untilMounted(): Promise<void> {
+    if (this.#folders().some(isMount)) await this.#configure();
+  }
+
+  /** What the last `settle` could not do. */
+  errors(): readonly string[] {
+    return this.#errors;
+  }
+
+  async #onOriginals(kind: 'settle-originals' | 'remove-originals', isChosen: (folder: Folder) => boolean) {
+    const folders = this.#folders().filter((one) => one.volume !== undefined && isMount(one) && isChosen(one));
+    if (folders.length === 0) return [];
+    const { errors, originals } = await runTool({ kind, folders });
+    for (const entry of this.#entries.values())
+      entry.folder = { ...entry.folder, ...originals[entry.folder.directory] };
+    await this.#save(this.#folders());
+    return errors;
+  }
+
+  /** A bind's mount moves with a directory above it, such as the project's folder. */
+  async #followMoves(): Promise<void> {
+    const mounts = readMounts().filter(({ type, root }) => type === LIVE_FOLDER_TYPE && root === '/');
+    for (const folder of this.#folders().filter((one) => one.volume !== undefined && isMount(one))) {
+      const places = mounts
+        .filter(({ source }) => source === mountSourceOf(folder.directory))
+        .map(({ point }) => point);
+      const [directory] = places;
+      if (directory === undefined || places.includes(folder.directory) || this.#entries.has(directory)) continue;
+      this.#stop(folder.directory);
+      await this.#put({ ...folder, directory }, undefined);
+    }
   }
 
   /** Disconnects all folders. They stay mounted, and return errors until an agent connects them again. */
   stop(): void {
-    for (const { relay } of this.#entries.values()) relay.stop();
+    for (const { relay } of this.#entries.values()) relay?.stop();
     this.#link?.close();
   }
 
@@ -143,34 +279,41 @@ export class Folders {
     return true;
   }
 
-  #save(folders: readonly Folder[]): Promise<void> {
+  async #save(folders: readonly Folder[]): Promise<void> {
     const file = join(this.#ctx.dataDir, FILES.list);
-    return folders.length === 0 ? rm(file, { force: true }) : writeWhole(file, Buffer.from(JSON.stringify(folders)));
+    await (folders.length === 0 ? rm(file, { force: true }) : writeWhole(file, Buffer.from(JSON.stringify(folders))));
+    await keepBootUnit(this.#ctx.dataDir, folders.some(isMount)).catch((error: unknown) =>
+      this.#ctx.log.warn({ error: String(error) }, 'the unit that mounts live folders at boot was not written'),
+    );
   }
 
-  async #remove(folder: Folder): Promise<void> {
-    this.#entries.get(folder.directory)?.relay.stop();
-    this.#entries.delete(folder.directory);
+  #stop(directory: string): void {
+    this.#entries.get(directory)?.relay?.stop();
+    this.#entries.delete(directory);
+  }
+
+  async #remove(folder: Folder, inPlace: boolean): Promise<string | undefined> {
+    this.#stop(folder.directory);
+    let keptIn: string | undefined;
     try {
-      await this.#configure();
-      release(folder);
+      if (isMount(folder)) {
+        await this.#configure();
+        keptIn = release(folder, inPlace);
+      }
     } catch (error) {
       this.#start(folder);
       throw error;
     }
     await this.#save(this.#folders());
-    if (this.#entries.size > 0) return;
+    if (this.#folders().some(isMount)) return keptIn;
     this.#link?.close();
     this.#link = undefined;
+    return keptIn;
   }
 
   #configure(): Promise<MountStatus> {
-    const socketPath = join(this.#ctx.dataDir, FILES.control);
-    this.#link ??= new HelperLink(
-      { name: 'mount process', program: PROGRAM, release: RELEASE, socketPath },
-      this.#ctx.log,
-    );
-    this.#link.send({ folders: this.#folders() });
+    this.#link ??= linkToMountProcess(this.#ctx.dataDir, this.#ctx.log);
+    this.#link.send({ folders: this.#folders().filter(isMount) });
     return this.#link.applied();
   }
 
@@ -181,8 +324,9 @@ export class Folders {
   }
 
   #start(folder: Folder): void {
+    this.#stop(folder.directory);
+    if (!isMount(folder)) return void this.#entries.set(folder.directory, { folder });
     const guard = new DeletionGuard(this.#api, folder, this.#fileOf);
-    this.#entries.get(folder.directory)?.relay.stop();
     const relay = new Relay(folder, {
       ctx: this.#ctx,
       api: this.#api,
@@ -209,15 +353,12 @@ function expectInPlace(directory: string): void {
     throw new TaskOrgError('refused', `a directory above ${directory} was moved; move it back`);
 }
 
-async function inspectEmpty(directory: string): Promise<Folder['access']> {
+async function inspect(directory: string): Promise<Folder['access']> {
   const found = await stat(directory).catch(ignoreEnoent);
   if (!found?.isDirectory() || (await realpath(directory)) !== directory)
     throw new TaskOrgError('invalid_input', `directory: ${directory} is not the real path of a directory`, {
       hint: 'create it, and name it without symbolic links',
     });
-  if ((await readdir(directory)).length > 0)
-    throw new TaskOrgError('already_exists', `${directory} is not empty`, {
-      hint: 'task-org volume mount delivers its files',
-    });
-  return { uid: found.uid, gid: found.gid, mode: found.mode & 0o7777 };
+  // A directory that another peer has left below its mount has mode 0.
+  return { uid: found.uid, gid: found.gid, mode: found.mode & 0o7777 || 0o755 };
 }
