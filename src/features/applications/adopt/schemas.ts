@@ -49,3 +49,26 @@ export const ChangeList = Type.Object({
   isComplete: Type.Boolean({ description: 'false if there may be more' }),
 });
 export type ChangeList = Static<typeof ChangeList>;
+
+export const SharedFolderList = Type.Object({
+  items: Type.Array(
+    Type.Object({
+      name: Type.String({ description: 'of its stack, its task and its volume' }),
+      path: Type.String(),
+      dockerVolume: Type.Optional(Type.String()),
+      node: Type.String({ description: 'the machine that it was adopted from' }),
+      users: Type.Array(Type.String(), { description: "the stacks that use it, also under another machine's Docker" }),
+    }),
+  ),
+});
+export type SharedFolderList = Static<typeof SharedFolderList>;
+
+export const ContainerId = Type.String({ pattern: '^[0-9a-f]{64}$' });
+export const DockerContainer = Type.Object({
+  id: ContainerId,
+  name: Type.String(),
+  restart: Type.Object({ Name: Type.String(), MaximumRetryCount: Type.Integer() }),
+  wasRunning: Type.Boolean(),
+});
+/** A container's state before the move. */
+export type DockerContainer = Static<typeof DockerContainer>;

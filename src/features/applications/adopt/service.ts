@@ -13,7 +13,7 @@ import { FRAMES_TYPE, sendFrames, whileWaited } from '#services/api/streaming.ts
 import type { FeatureService } from '#services/feature-service.ts';
 import { encodeError } from '#services/remote/stream-frames.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
-import { holdersVersion } from '#features/applications/compose/core.ts';
+import { holdersVersion, sharedFolders, stacksUsing } from '#features/applications/compose/core.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -26,7 +26,7 @@ import { whyClientsMayHaveWritten } from './core/early-clients.ts';
 import { ejectRoutes } from './eject/routes.ts';
 import { adoptedDir, movesDir } from './moves/directory.ts';
 import type { MoveWatcher } from './moves/watcher.ts';
-import { ChangeList, FillRequest, Holders, LocalPeer, METHODS, OriginalsList } from './schemas.ts';
+import { ChangeList, FillRequest, Holders, LocalPeer, METHODS, OriginalsList, SharedFolderList } from './schemas.ts';
 import { ORIGINAL_FAULTS } from '#model/machine-faults.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
 import type { BudgetContext } from '#services/background-checks.ts';
@@ -82,6 +82,17 @@ export function createAdoptService(
         '/moves/originals',
         route('admin', 'The folders and volumes that adopted stacks have left on this machine', OriginalsList, {}),
         async () => ({ items: (await (await watchOriginals())?.list()) ?? [] }),
+      );
+      app.get(
+        '/moves/folders',
+        route('admin', 'The folders and volumes that several stacks use', SharedFolderList, {}),
+        async () => {
+          await api.driver.readCurrent();
+          const state = peer.state();
+          return {
+            items: sharedFolders(state).map((one) => ({ ...one, users: stacksUsing(state, one.name, peer.self) })),
+          };
+        },
       );
       app.get(
         '/moves/changes',

@@ -18,6 +18,7 @@ export { checkDeployment, DeployBody, deploymentCommands, deployStack, dropStage
 export { removeStack } from './core/removal.ts';
 export { presentRevision, reservedFiles, revisionsOf } from './core/revisions.ts';
 export { withMachines } from './core/machine-ties.ts';
+export { sharedFolders, stacksUsing } from './core/shared-folders.ts';
 export { holdersVersion } from './core/adoption.ts';
 export { checkFeatures, draftTask, type PlanStep, planDeployment } from './core/plan.ts';
 

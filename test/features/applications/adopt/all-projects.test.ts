@@ -26,6 +26,7 @@ vi.mock('#features/applications/adopt/plan/plan.ts', () => ({
     needs: [],
     others: [],
     loads: [],
+    folders: [],
     containers: [],
     prepared: { draft: { tasks: [] } },
   }),

@@ -5,7 +5,7 @@ import { isParentOfApplications } from '#features/applications/adopt/plan/parent
 const uses = (mounts: readonly string[]) =>
   mounts.map((mount) => {
     const [project, realPath = '', target] = mount.split(/[ :]/);
-    return { project, projectDirectory: `/opt/stacks/${project}`, realPath, target, isWritten: true };
+    return { project, service: project, projectDirectory: `/opt/stacks/${project}`, realPath, target, isWritten: true };
   });
 const MEDIA = ['sonarr /d/media', 'qbittorrent /d/media/downloads', 'jellyfin /d/media/tv'];
 
@@ -20,7 +20,10 @@ it.each<[string, boolean, string[]]>([
   ['/d/media', false, MEDIA],
   ['/d/media', false, [...MEDIA, 'metube /d/media/metube']],
   ['/d/media', false, ['downloads /d/media/downloads']],
-  ['/media', false, ['qbittorrent /media/new']],
+  ['/media', false, ['sonarr /media', 'qbittorrent /media/new']],
+  ['/media', true, ['qbittorrent /media/new']],
+  ['/d/media', true, ['samba /d/media', 'qbittorrent /d/media/downloads']],
+  ['/d/media', false, ['samba /d/media', ...MEDIA]],
 ])('%s is a parent of applications: %s, with %j', (folder, expected, mounts) => {
   expect(isParentOfApplications(folder, uses(mounts))).toBe(expected);
 });

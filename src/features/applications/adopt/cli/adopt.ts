@@ -10,10 +10,12 @@ import { isRunning, listContainers, nameOf, projectOf, usesNetworkOf } from '../
 import { findProject, projectsIn } from '../plan/find-project.ts';
 import { capacityWarnings } from '../plan/needs.ts';
 import { type Plan, planAdoption } from '../plan/plan.ts';
+import { sharedFoldersHere } from '../plan/shared-folders.ts';
 import { viewPlan } from '../plan/view.ts';
 import type { LocalPeer } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
+import { adoptFolder } from './move-folder.ts';
 import { moveIn } from './move-in.ts';
 import { printPlan, printScripts } from './print-plan.ts';
 import { programForScripts } from '../plan/host-scripts.ts';
@@ -76,9 +78,13 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
   if (flags.address !== undefined)
     say(`the cluster has the address ${(await setClusterAddress(client, flags.address)).address}`);
   const failed: string[] = [];
+  const folders = new Map<string, Promise<void>>();
   for (const [i, plan] of plans.entries()) {
     const moved = await withJournal(client, peer, plan.name, async (ctx, interrupted) => {
       try {
+        // A folder is adopted once, and its failure is that of every project that uses it.
+        for (const folder of plan.folders.filter(({ size }) => size !== undefined))
+          await folders.getOrInsertComputed(folder.name, () => adoptFolder(client, peer, folder));
         return { ...(await moveIn(ctx, peer, plan, flags, interrupted)), isInterrupted: interrupted.aborted };
       } catch (error) {
         // One project's failure must not keep the others under Docker, since a repeated --all would stop at it again.
@@ -120,11 +126,12 @@ async function planAll(
 ): Promise<Plan[]> {
   const all = await listContainers();
   const plans: Plan[] = [];
+  const batch = { projects: flags.all ? projectsIn(all) : [], folders: await sharedFoldersHere(client, peer) };
   for (const name of flags.all ? inNetworkOrder(all) : [wanted])
     try {
       const found = await findProject(all, name, flags);
       say(`measuring the data of ${found.name}`);
-      const plan = await planAdoption(client, peer, found, all, flags);
+      const plan = await planAdoption(client, peer, found, all, flags, batch);
       const specs = plan.prepared.draft.tasks.map(({ spec }) => spec);
       if (plan.generated === undefined) expectNoDrift(specs, plan.containers);
       plans.push(plan);

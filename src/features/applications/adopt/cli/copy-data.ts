@@ -3,6 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
+import type { TaskSpec } from '#model/task-spec.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
@@ -31,6 +32,10 @@ const PROGRESS_MS = 3000;
 /** The last copy may take `baseMs` plus `passes` times the previous pass, so a stalled volume cannot keep the project down. */
 const LAST_COPY = { baseMs: 120_000, passes: 10 };
 
+type CopyPlan = Pick<Plan, 'name' | 'copies' | 'loads' | 'machines'> & {
+  readonly prepared: { readonly draft: { readonly tasks: readonly { readonly spec: TaskSpec }[] } };
+};
+
 interface SizedMirror {
   readonly mirror: Pick<Mirror, 'copyAhead' | 'finish'>;
   readonly bytes: number;
@@ -47,7 +52,7 @@ export interface CopiedData {
 export async function copyAhead(
   client: ApiClient,
   peer: LocalPeer,
-  plan: Plan,
+  plan: CopyPlan,
   signal: AbortSignal,
 ): Promise<CopiedData> {
   const holders = (): Promise<Holders> =>
@@ -115,7 +120,7 @@ async function awaitHolders(holders: () => Promise<Holders>, stack: () => Promis
 
 async function openMirrors(
   client: ApiClient,
-  plan: Plan,
+  plan: CopyPlan,
   holders: Holders,
   signal: AbortSignal,
 ): Promise<SizedMirror[]> {
@@ -191,7 +196,7 @@ export async function whileDiskLasts<T>(
 /** Waits until other machines have the data. The wait is unlimited while a copy catches up, and limited otherwise. */
 async function protect(
   client: ApiClient,
-  plan: Plan,
+  plan: CopyPlan,
   stack: () => Promise<StackDetail>,
   signal: AbortSignal,
 ): Promise<void> {
@@ -215,7 +220,11 @@ async function protect(
 }
 
 /** Backs up the tasks without replication, because their failover starts from the newest backup. */
-async function backUpUnreplicated(client: ApiClient, { prepared, copies }: Plan, signal: AbortSignal): Promise<void> {
+async function backUpUnreplicated(
+  client: ApiClient,
+  { prepared, copies }: CopyPlan,
+  signal: AbortSignal,
+): Promise<void> {
   for (const { spec } of prepared.draft.tasks)
     if (spec.backup !== undefined && spec.replication === undefined && copies.some(({ task }) => task === spec.name))
       await whileUnavailable(() => client.json('POST', `/v1/tasks/${spec.name}/backup`, undefined, signal));

@@ -5,7 +5,7 @@ import { dockerClient } from '#adapters/docker/docker-client.ts';
 import { EngineApi, EngineError, ignoreMissing } from '#adapters/docker/engine-api.ts';
 import { retry } from '#driver/retry.ts';
 import { ignoreEnoent } from '#model/errors.ts';
-import type { DockerContainer } from '../moves/journal.ts';
+import type { DockerContainer } from '../schemas.ts';
 
 // Stopping and starting the containers that Docker has of a project.
 

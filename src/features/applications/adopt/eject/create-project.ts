@@ -11,7 +11,7 @@ import { engine, isOurs } from '../docker/containers.ts';
 import { isAnonymous } from '../docker/inspection.ts';
 import { isRunning, isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
-import { arrange, type Place, placeOfPath, placeOfVolume } from './destinations.ts';
+import { arrange, type Place, placeOfPath, placeOfVolume, timestampForNames } from './destinations.ts';
 import { containersOf, runCompose } from './docker-project.ts';
 import type { EjectPlan } from './plan.ts';
 import type { EjectMove } from './schemas.ts';
@@ -49,7 +49,7 @@ export async function createProject(
   envFiles: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
-  const timestamp = new Date().toISOString().replaceAll(/[-:]|\..*/g, '');
+  const timestamp = timestampForNames();
   const kept = [
     ...project.files,
     join(project.directory, '.env'),

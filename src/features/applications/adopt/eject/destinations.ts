@@ -1,6 +1,7 @@
 import { lstat, mkdir, readdir, realpath, rm } from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
 import type Docker from 'dockerode';
+import { liveMounts } from '#adapters/host/mounts.ts';
 import { imageVolumeAt } from '#model/data-paths.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
@@ -14,6 +15,8 @@ import { outermost } from '#model/host-paths.ts';
 import { lacksVolume } from './taken-directories.ts';
 
 // Chooses each copy's destination, the staging directory for its new files, and the directory that receives its former files.
+
+export const timestampForNames = (): string => new Date().toISOString().replaceAll(/[-:]|\..*/g, '');
 
 export interface Place extends PlannedCopy {
   readonly destination: string;
@@ -75,7 +78,11 @@ export async function placeOfVolume(
 
 /** `kept` lists the project's own files and its services' host paths, which must stay. `timestamp` makes the new names unique. */
 export async function arrange(places: readonly Place[], kept: readonly string[], timestamp: string): Promise<Copy[]> {
-  const mounts = [...mountPoints()].map((path) => Buffer.from(path, 'latin1').toString());
+  // A live folder at a destination is unmounted before the files are put in place.
+  const live = liveMounts().filter((point) => places.some(({ destination }) => destination === point));
+  const mounts = [...mountPoints()]
+    .map((path) => Buffer.from(path, 'latin1').toString())
+    .filter((point) => !live.includes(point));
   const stagings = new Map<string, string>();
   const copies: Omit<Copy, 'keep'>[] = [];
   for (const { label, from, to, destination, isNew } of places) {

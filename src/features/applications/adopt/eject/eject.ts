@@ -19,6 +19,9 @@ import { withHint } from '../plan/find-project.ts';
 import { readHostScripts } from '../plan/host-scripts.ts';
 import { type ScriptLine, wordsIn } from '../plan/script-lines.ts';
 import { isAbout } from '../plan/script-advice.ts';
+import { listSharedFolders } from '../plan/shared-folders.ts';
+import type { LocalPeer } from '../schemas.ts';
+import { type KnownFolder, planFolderEject, planSharedFolders } from './shared-folders.ts';
 import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
 import { findCompose } from './docker-project.ts';
@@ -48,6 +51,8 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
   const peer = await requireLocalPeer(client, 'eject');
   if ((await stat(peer.dataDir)).uid !== 0)
     throw new TaskOrgError('refused', 'eject needs a peer that runs as root, to keep the owners of files');
+  const named = (await listSharedFolders(client)).find(({ name }) => name === flags.projectName);
+  if (named !== undefined) return await ejectFolder(client, peer, named, flags);
   const tools = await loadProjectTools();
   const hint = "Docker needs the project's files: copy them here and run this in their folder, or name them with -f";
   const loaded = withHint(hint, () => tools.loadProject(tools.localOptions(flags)));
@@ -81,8 +86,10 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       cwd: process.cwd(),
       env: { ...process.env } as Record<string, string>,
     };
+    const linked = adoption?.choices?.folderLinks?.map(({ folder }) => folder) ?? [];
     const old = await findOldContainers(project, peer.id);
     const planned = await planEject(client, project, flags, taken, peer.dataDir);
+    const shared = await planSharedFolders(client, project, peer.id);
     const moves = await movesAway(client, name, planned.givenUp, peer.name);
     const plan = {
       ...planned,
@@ -96,6 +103,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     if (ctx === undefined) return isJson ? print(JSON.stringify(summary)) : undefined;
     await confirm(`Eject ${name}?`, flags.yes);
     for (const move of moves) await move(interrupted);
+    await shared.mountMissing();
     const services = [...project.services.keys()];
     const move: EjectMove = {
       kind: 'eject',
@@ -108,7 +116,13 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       start: flags.start,
       compose,
     };
-    const result = await withoutLiveFolders(client, name, () => carryOut(ctx, project, plan, move, flags, interrupted));
+    const result = await withoutLiveFolders(client, name, async () => {
+      const images = plan.images.map(({ task, image }) => ({ task, image }));
+      await follow(client, `/v1/stacks/${name}/ejection/images`, { images }, interrupted);
+      return await carryOut(ctx, move, interrupted, () =>
+        createProject(ctx, project, plan, move, flags.envFile, interrupted),
+      );
+    });
     if (isJson) print(JSON.stringify({ ...summary, ...result }));
     else for (const { label, path } of result.older) print(escapeLine(`the older files of ${label} are in ${path}`));
     if (result.failure !== undefined) throw notStarted(name, result);
@@ -116,8 +130,52 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     say(
       `the cluster keeps its ${plan.live.length > 0 ? 'live copies and any ' : ''}backups; task-org compose -p ${name} down -v deletes them`,
     );
+    await ejectUnusedFolders(client, peer, [...shared.folders.map((one) => one.name), ...linked], flags);
   };
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
+}
+
+/** Only the folder's own machine knows of the projects there that never left Docker, so elsewhere the user decides. */
+async function ejectUnusedFolders(client: ApiClient, peer: LocalPeer, names: readonly string[], flags: EjectFlags) {
+  for (const folder of (await listSharedFolders(client)).filter(({ name }) => names.includes(name)))
+    if (folder.users.length === 0 && folder.node === peer.id) await ejectFolder(client, peer, folder, flags, true);
+    else
+      say(
+        `the shared folder ${folder.name} stays in the cluster, and Docker uses it as a live folder; ` +
+          (folder.users.length > 0
+            ? `it is written back after the eject of ${folder.users.join(', ')}`
+            : `task-org eject -p ${folder.name} writes it back here`),
+      );
+}
+
+/** Replaces the live folder by a directory with its files. Docker's containers that use it stop for the last changes. */
+async function ejectFolder(
+  client: ApiClient,
+  peer: LocalPeer,
+  folder: KnownFolder,
+  { force, giveUpCopy, dryRun, yes, format }: EjectFlags,
+  isConfirmed = false,
+): Promise<void> {
+  const { name, users } = folder;
+  if (users.length > 0 && !force)
+    throw new TaskOrgError('refused', `the shared folder ${name} is in use by ${users.join(', ')}`, {
+      hint: 'eject those first; add --force if they run only under the Docker of a machine that is gone',
+    });
+  await withJournal(client, peer, name, async (ctx, interrupted) => {
+    const { directory, sizeBytes, givenUp, describeMove } = await planFolderEject(client, folder, peer, giveUpCopy);
+    const moves = await movesAway(client, name, givenUp, peer.name);
+    say(`writing the shared folder ${name} (${bytes(sizeBytes)}) back to ${directory}`);
+    if (dryRun) return;
+    await confirm(`Eject ${name}?`, yes || isConfirmed);
+    for (const move of moves) await move(interrupted);
+    const result = await carryOut(ctx, await describeMove(), interrupted);
+    if (result.side === 'cluster') throw notStarted(name, result);
+    if (format === 'json') print(JSON.stringify({ project: name, ...result }));
+    for (const { label, path } of result.older) say(`the older files of ${label} are in ${path}`);
+    say(
+      `${directory} is an ordinary directory again; task-org compose -p ${name} down -v deletes the cluster's backups`,
+    );
+  });
 }
 
 /** Throws unless the volumes can do without this machine's copies. Returns the moves of those that are in use here. */
@@ -229,24 +287,16 @@ const describePlan = (
 
 async function carryOut(
   ctx: SettleContext,
-  project: Project,
-  plan: EjectPlan & { readonly self: string },
   move: EjectMove,
-  { envFile }: EjectFlags,
   interrupted: AbortSignal,
+  createContainers?: () => Promise<void>,
 ): Promise<EjectResult> {
-  const route = `/v1/stacks/${project.name}/ejection`;
-  await follow(
-    ctx.client,
-    `${route}/images`,
-    { images: plan.images.map(({ task, image }) => ({ task, image })) },
-    interrupted,
-  );
+  const { stack } = ctx.journal;
   await ctx.journal.write(move);
   let failure: unknown;
   try {
-    await createProject(ctx, project, plan, move, envFile, interrupted);
-    await follow(ctx.client, `${route}/hand-over`, {}, interrupted);
+    await createContainers?.();
+    await follow(ctx.client, `/v1/stacks/${stack}/ejection/hand-over`, {}, interrupted);
   } catch (error) {
     failure = interrupted.reason ?? error;
   }
@@ -255,7 +305,7 @@ async function carryOut(
     throw failure ?? error;
   });
   if (result.side === 'docker' || failure === undefined) return result;
-  say(`${project.name} stays in the cluster`);
+  say(`${stack} stays in the cluster`);
   throw failure;
 }
 

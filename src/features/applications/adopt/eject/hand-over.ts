@@ -1,4 +1,5 @@
 import { lstat, mkdir, rename, rm } from 'node:fs/promises';
+import type { ApiClient } from '#client/api-client.ts';
 import { type ChunkId, type DataSetId, dataSetOf } from '#model/backups.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { metaOf } from '#services/api/context.ts';
@@ -11,6 +12,8 @@ import type { Copy, EjectLine, EjectMove } from './schemas.ts';
 import { backUpRunning, type EjectContext, layoutOf, newestOf } from './survey.ts';
 import { moveFiles } from './switch-files.ts';
 import { Mirror } from '../copy/mirror.ts';
+import { retireContainers } from '../docker/containers.ts';
+import { containersUsing, unmountSharedFolder } from '../moves/shared-folder.ts';
 import { applyJournal } from './journals.ts';
 import { mirrorVolume } from './live-volumes.ts';
 import { hasContent } from './plan.ts';
@@ -27,6 +30,8 @@ const WHOLE = { keepEdits: false, background: false };
 type VolumeMirrors = Map<string, Awaited<ReturnType<typeof mirrorVolume>>>;
 
 export interface HandOver extends EjectContext {
+  /** A client of this peer. */
+  readonly client: ApiClient;
   readonly move: EjectMove;
   readonly record: (move: EjectMove) => Promise<void>;
   readonly report: (line: EjectLine) => void;
@@ -37,7 +42,8 @@ export interface HandOver extends EjectContext {
 }
 
 export async function handOver(ctx: HandOver): Promise<void> {
-  const { api, stack, signal, move, record, report, live } = ctx;
+  const { api, stack, signal, record, report, live } = ctx;
+  let { move } = ctx;
   const mirrors: VolumeMirrors = new Map();
   const restored = move.copies.filter(({ copiedFrom }) => copiedFrom === undefined);
   const disks = move.copies.flatMap((copy) =>
@@ -75,6 +81,14 @@ export async function handOver(ctx: HandOver): Promise<void> {
       if (api.clock.mono() - begun < AHEAD.quickMs) break;
     }
     signal.throwIfAborted();
+    if (move.sharedFolder !== undefined) {
+      const { directory } = move.sharedFolder;
+      const containers = await containersUsing(directory);
+      move = { ...move, sharedFolder: { directory, containers } };
+      await record(move);
+      await retireContainers([containers]);
+      await unmountSharedFolder(ctx.client, stack);
+    }
     if (tasks.length > 0) report({ text: `stopping ${stack} in the cluster` });
   };
   const state = (): ReturnType<typeof api.driver.peer.state> => api.driver.peer.state();

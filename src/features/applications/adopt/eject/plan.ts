@@ -223,7 +223,7 @@ async function findUnsaved(
 }
 
 /** Throws unless the copies fit. Returns those of the `dispensable` volumes whose copies on this machine must make room. */
-async function findSpace(
+export async function findSpace(
   copies: readonly PlannedCopy[],
   dispensable: readonly DataSetId[],
   dataDir: string,

@@ -18,6 +18,7 @@ import type { ImageService } from '#features/applications/images/service.ts';
 import { Seed } from '#features/data/project-volumes/core.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { undoEjection } from '../core/ejection.ts';
+import { ownClient } from '../moves/context.ts';
 import { type EjectLine, EjectOutcome, Survey } from './schemas.ts';
 import { expectNoConflict } from '#services/api/operations.ts';
 
@@ -61,7 +62,8 @@ export function ejectRoutes(
     if (move?.kind !== 'eject' || move.step !== 'copying')
       throw new TaskOrgError('refused', `no eject of ${stack} has begun here`, { hint: 'sudo task-org eject' });
     const record = writeMove.bind(null, dataDir, stack);
-    const ctx = { api, blobs, transport, volumes, stack, signal, live: move.live ?? [] };
+    const client = ownClient(dataDir);
+    const ctx = { client, api, blobs, transport, volumes, stack, signal, live: move.live ?? [] };
     await withProgress(reply, (report) =>
       handOver({ ...ctx, move, record, report, inUse, staged: new Map() }).finally(() => ended.abort()),
     );

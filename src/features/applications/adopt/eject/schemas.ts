@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { DataSetIdSchema } from '#model/record-schemas.ts';
+import { DockerContainer } from '../schemas.ts';
 
 const Text = Type.String();
 
@@ -74,6 +75,8 @@ export const EjectMove = Type.Object({
   live: Type.Optional(Type.Array(DataSetIdSchema)),
   givenUp: Type.Optional(Type.Array(DataSetIdSchema)),
   start: Type.Boolean(),
+  /** The stack holds this shared folder. The `containers` that use it are listed before they are stopped for the last copy. */
+  sharedFolder: Type.Optional(Type.Object({ directory: Text, containers: Type.Optional(Type.Array(DockerContainer)) })),
   /** How to run Docker Compose for the project. */
   compose: Type.Object({ command: Type.Array(Text), cwd: Text, env: Type.Record(Text, Text) }),
 });

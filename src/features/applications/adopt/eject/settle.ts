@@ -1,8 +1,9 @@
 import { rm, rmdir } from 'node:fs/promises';
 import { hasErrno } from '#model/errors.ts';
-import { engine } from '../docker/containers.ts';
+import { engine, resumeContainers } from '../docker/containers.ts';
 import { listContainers } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
+import { mountSharedFolder } from '../moves/shared-folder.ts';
 import { arePortsClosed, openPorts } from './closed-ports.ts';
 import { hasStarted, inspectContainers, lanNetworks, startProject, wasExposed } from './docker-project.ts';
 import type { EjectMove, EjectOutcome } from './schemas.ts';
@@ -36,6 +37,9 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
   const isEjected = await end('decide');
   // The journal is read only now, because the peer may write to it until `decide` is answered.
   const move = (await journal.read()) as EjectMove;
+  const resumeUsers = async (): Promise<void> => {
+    for (const error of await resumeContainers(move.sharedFolder?.containers ?? [])) say(error);
+  };
   if (isEjected && move.start) say(`starting ${stack} under Docker`);
   const failure = isEjected && move.start ? await startProject(stack, move, signal) : undefined;
   const containers = await inspectContainers(stack, move);
@@ -43,6 +47,7 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
   const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one, around) : hasStarted(one)));
   if ((isEjected && failure === undefined) || (mayHaveWrites && move.step === 'filling')) {
     await openPorts(stack);
+    await resumeUsers();
     await end('started');
     const older: EjectResult['older'][number][] = [];
     for (const { label, staging, aside } of move.copies) {
@@ -79,6 +84,8 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     await removeIfEmpty(aside);
     if (isNew) await removeIfEmpty(destination);
   }
+  if (move.sharedFolder?.containers !== undefined) await mountSharedFolder(client, stack, move.sharedFolder);
+  await resumeUsers();
   await journal.clear();
   return { side: 'cluster', failure, older: [] };
 }

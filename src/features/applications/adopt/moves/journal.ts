@@ -7,20 +7,11 @@ import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { parseJson } from '#model/json.ts';
 import { checker } from '#model/record-schemas.ts';
 import { EjectMove } from '../eject/schemas.ts';
+import { ContainerId, DockerContainer } from '../schemas.ts';
 import { movesDir } from './directory.ts';
 
 // What a command has done to this machine, so that the peer can finish or undo it. Only the peer's user can write here, so no
 // API client can make the peer touch a container or a path.
-
-const ContainerId = Type.String({ pattern: '^[0-9a-f]{64}$' });
-const DockerContainer = Type.Object({
-  id: ContainerId,
-  name: Type.String(),
-  restart: Type.Object({ Name: Type.String(), MaximumRetryCount: Type.Integer() }),
-  wasRunning: Type.Boolean(),
-});
-/** A container's state before the move. */
-export type DockerContainer = Static<typeof DockerContainer>;
 
 const AdoptMove = Type.Object({
   kind: Type.Literal('adopt'),
@@ -34,6 +25,8 @@ const AdoptMove = Type.Object({
   /** The tasks that must come up. A task that was unhealthy under Docker only has to run. */
   tasks: Type.Array(Type.Object({ name: Type.String(), mustBeHealthy: Type.Boolean() })),
   timeoutMs: Type.Number(),
+  /** The stack holds this shared folder. `containers` only use it, and run again once it is a live folder. */
+  sharedFolder: Type.Optional(Type.Object({ directory: Type.String(), copiedAt: Type.Number() })),
 });
 export type AdoptMove = Static<typeof AdoptMove>;
 

@@ -6,6 +6,7 @@ import type { ServiceView, StackDetail } from '#features/applications/compose/sc
 import { resumeContainers, runsTasks } from '../docker/containers.ts';
 import { describeState, judgeStart } from './judge-start.ts';
 import type { AdoptMove } from './journal.ts';
+import { mountSharedFolder } from './shared-folder.ts';
 import type { SettleContext } from './context.ts';
 
 // Finishes or undoes an adoption, in the command or, if the command has died, in the peer. ../README.md says why only one side runs.
@@ -64,8 +65,11 @@ export async function settleAdoption(
   // Without a record, the stack has been adopted and then deleted, and Docker's data is outdated.
   const side = hasStarted && phase !== 'failed' ? 'cluster' : 'docker';
   if (phase === 'failed') await awaitStop(ctx);
-  if (side === 'docker') say("starting Docker's containers again");
-  const errors = side === 'docker' ? await resumeContainers(move.containers) : [];
+  // If this fails, the journal stays and the peer tries again, since the containers must not write to the old files.
+  if (side === 'cluster' && move.sharedFolder) await mountSharedFolder(client, journal.stack, move.sharedFolder);
+  const isResumed = side === 'docker' || move.sharedFolder !== undefined;
+  if (isResumed) say("starting Docker's containers again");
+  const errors = isResumed ? await resumeContainers(move.containers) : [];
   for (const error of errors) say(error);
   await journal.clear();
   return { side, hasStarted, failure, staysBecause, errors };

@@ -1,9 +1,9 @@
 import { readdir } from 'node:fs/promises';
-import { join, parse } from 'node:path';
+import { parse } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { ApiClient } from '#client/api-client.ts';
 import { ignoreEnoent, toTaskOrgError } from '#model/errors.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { ownClient } from './context.ts';
 import { movesDir } from './directory.ts';
 import { Journal } from './journal.ts';
 import { settle } from './settle.ts';
@@ -81,7 +81,7 @@ export class MoveWatcher {
     const journal = await Journal.lock(dataDir, stack);
     if (journal === undefined) return false;
     try {
-      const client = new ApiClient({ host: `unix:${join(dataDir, 'api.sock')}` });
+      const client = ownClient(dataDir);
       const say = (text: string): void => log.info({ stack, text }, 'completing an interrupted move');
       await settle({ client, journal, say, signal: this.#closing.signal });
       await this.#cancelCopy(stack);

@@ -33,12 +33,22 @@ export interface FoundBind {
   readonly isPerMachine: boolean;
 }
 
+/** A bind, or a Docker volume with its directory as the path. */
+export type Shareable = FoundBind & { readonly dockerVolume?: string };
+
 export interface BindContext {
   /** The project's Compose files. */
   readonly files: readonly string[];
   /** The project's own mounts. */
   readonly own: readonly PathUse[];
   readonly others: readonly OtherUser[];
+  /** By the path of a bind that others use too: the shared folder that has it, or why none can. */
+  readonly sharing?: ReadonlyMap<
+    string,
+    { readonly folder: { readonly name: string } } | { readonly obstacle: string }
+  >;
+  /** This machine's live folders, and the shared folders that will be live. */
+  readonly live?: readonly string[];
   /** The peer's, with symbolic links resolved. */
   readonly dataDir?: string;
   /** The largest size at which a folder fits on both this machine and a second machine. */
@@ -48,8 +58,8 @@ export interface BindContext {
 
 export interface BindFate {
   readonly bind: FoundBind;
-  /** `inside` means that the bind is part of an enclosing folder's volume. */
-  readonly as: MountKind | 'host' | 'inside';
+  /** `inside` means that the bind is part of an enclosing folder's volume, and `folder` that it is part of a shared folder's. */
+  readonly as: MountKind | 'host' | 'inside' | 'folder';
   readonly reason: string;
   readonly size?: TreeSize | undefined;
   readonly lacksSpace?: true;
@@ -68,9 +78,15 @@ export async function decideFates(binds: readonly FoundBind[], ctx: BindContext)
   const fates: BindFate[] = [];
   // Enclosing folders come first.
   for (const bind of binds.toSorted((a, b) => a.path.length - b.path.length)) {
+    const sharing = ctx.sharing?.get(bind.path);
+    if (sharing !== undefined && 'folder' in sharing) {
+      fates.push({ bind, as: 'folder', reason: `in ${sharing.folder.name}, with other projects` });
+      continue;
+    }
     const outer = fates.find(
       (one) =>
         one.as !== 'inside' &&
+        one.as !== 'folder' &&
         !isMachinePath(one.bind.path) &&
         contains(one.bind, bind) &&
         !(staysOnHost(one.as) && otherBelow(one.bind, ctx)),
@@ -118,6 +134,9 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   // Only this machine has the live folders below such a parent.
   const below = chosen === undefined && !bind.isPerMachine && isDataPath(bind.path) && otherBelow(bind, ctx);
   if (below) return { bind, as: 'pinned', reason: `it contains the files of ${below.project ?? below.who}` };
+  const live = ctx.live?.find((one) => overlaps(one, bind.realPath));
+  if (live !== undefined && chosen === undefined && !bind.isPerMachine && isDataPath(bind.path))
+    return { bind, as: 'pinned', reason: `it uses the live folder ${live}` };
   const obstacle = obstacleTo(bind, all, ctx);
   if (obstacle !== undefined && chosen !== undefined)
     throw new TaskOrgError('refused', `${bind.storedAs} cannot be ${chosen}: ${obstacle}`, {
@@ -149,7 +168,7 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
 function obstacleTo(
   bind: FoundBind,
   all: readonly FoundBind[],
-  { own, others, dataDir }: BindContext,
+  { own, others, dataDir, sharing }: BindContext,
 ): string | undefined {
   const parts = all.filter((one) => contains(bind, one));
   const written = isWritten(bind, all);
@@ -168,7 +187,9 @@ function obstacleTo(
   const other =
     users.find((one) => one.isRunning && (!written || isWithin(one.realPath, bind.realPath))) ??
     users.find((one) => bind.chosen === undefined && (one.isRunning || one.project !== undefined));
-  if (other !== undefined) return `${other.who} uses it too`;
+  const unshared = sharing?.get(bind.path);
+  if (other !== undefined)
+    return `${other.who} uses it too${unshared && 'obstacle' in unshared ? `, and ${unshared.obstacle}` : ''}`;
   const alias = all.find(
     (one) =>
       !contains(bind, one) &&

@@ -33,7 +33,7 @@ export const takenFrom = (copies: readonly Copy[], id: string): string[] =>
 export async function planCopies(
   { draft, project }: Prepared,
   containers: readonly ServiceContainer[],
-  { others, measure }: Pick<BindContext, 'others' | 'measure'>,
+  { others, measure, sharing }: Pick<BindContext, 'others' | 'measure' | 'sharing'>,
   taken: readonly { service: string; target: string }[],
   chosen: readonly string[],
 ): Promise<Copy[]> {
@@ -51,7 +51,7 @@ export async function planCopies(
     const names = [...new Set([...(dockerName === undefined ? [] : [dockerName]), ...mounted])];
     const found: Copy[] = [];
     for (const name of path === undefined && adoptedFrom === undefined ? names : []) {
-      const source = await directoryOf(name, others, chosen.includes(name));
+      const source = await directoryOf(name, { others, ...(sharing && { sharing }) }, chosen.includes(name));
       if (source !== undefined) found.push({ task, volume, source, dockerVolume: name, size: await measure(source) });
     }
     const holder = users.find(({ name }) => name === task);
@@ -99,7 +99,7 @@ const isSamePath = (a: string, b: string): boolean => a.replace(/\/+$/, '') === 
 /** Returns the directory of a Docker volume, or undefined if Docker has no such volume. */
 async function directoryOf(
   name: string,
-  others: BindContext['others'],
+  { others, sharing }: Pick<BindContext, 'others' | 'sharing'>,
   isChosen: boolean,
 ): Promise<string | undefined> {
   const found = await engine().getVolume(encodeURIComponent(name)).inspect().catch(ignoreMissing);
@@ -112,16 +112,14 @@ async function directoryOf(
   const users = others.filter(({ realPath, volume }) => volume === name || isWithin(realPath, directory));
   const user =
     users.find(({ isRunning }) => isRunning) ?? users.find(({ project }) => project !== undefined && !isChosen);
+  const unshared = sharing?.get(directory);
+  const obstacle = unshared && 'obstacle' in unshared ? unshared.obstacle : 'each would go on with a copy of its own';
   if (user !== undefined)
-    throw new TaskOrgError(
-      'refused',
-      `${user.who} uses the volume ${name} too, and each would go on with a copy of its own`,
-      {
-        hint:
-          user.project === undefined
-            ? 'stop that container, or add it to this project'
-            : 'to keep sharing it, bind one folder in both, or make them one project; to separate them, stop the other and add --storage SERVICE:PATH=replicated',
-      },
-    );
+    throw new TaskOrgError('refused', `${user.who} uses the volume ${name} too, and ${obstacle}`, {
+      hint:
+        user.project === undefined
+          ? 'stop that container, or add it to this project'
+          : 'to separate them, stop the other and add --storage SERVICE:PATH=replicated',
+    });
   return directory;
 }

@@ -1,13 +1,15 @@
 import { realpath, stat } from 'node:fs/promises';
 import { relative, resolve } from 'node:path';
+import { ignoreMissing } from '#adapters/docker/engine-api.ts';
 import { readMounts } from '#adapters/host/mounts.ts';
 import { hasErrno, ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import { inspectPath, isNetwork } from '#features/applications/host-access/client.ts';
+import { engine } from '../docker/containers.ts';
 import { isAnonymous } from '../docker/inspection.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
-import type { FoundBind } from './bind-fates.ts';
+import type { FoundBind, Shareable } from './bind-fates.ts';
 
 // Finds a project's data on this machine, from its Compose files and its containers' mounts.
 
@@ -51,6 +53,23 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
       hasShare: readMounts().some((one) => isNetwork(one) && isWithin(one.point, realPath)),
       isPerMachine: own.some(({ isPerMachine }) => isPerMachine),
     });
+  }
+  return found;
+}
+
+/** The project's named volumes that Docker has in directories of its own. */
+export async function findVolumes(project: Project): Promise<Shareable[]> {
+  const { kindLines, sortMounts } = await loadProjectTools();
+  const uses = [...sortMounts(project).values()].flatMap(({ mounts }) => mounts);
+  const found: Shareable[] = [];
+  for (const [name, own] of Map.groupBy(uses, ({ dockerName }) => dockerName)) {
+    if (name === undefined) continue;
+    const volume = await engine().getVolume(encodeURIComponent(name)).inspect().catch(ignoreMissing);
+    if (volume?.Driver !== 'local' || volume.Options?.device !== undefined) continue;
+    const path = await realPathOf(volume.Mountpoint);
+    const flags = { isWritten: own.some(({ readOnly }) => !readOnly), isOnNetwork: false, isPerMachine: false };
+    const chosen = kindLines(project).find((line) => own.some(({ source }) => source === line.source))?.kind;
+    found.push({ path, storedAs: path, realPath: path, kind: 'directory', dockerVolume: name, chosen, ...flags });
   }
   return found;
 }

@@ -8,7 +8,7 @@ import { ignoreNotFound } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import { mayHangAt, resolveLocalLinks } from '#features/applications/host-access/client.ts';
-import { COMPOSE } from '../docker/containers.ts';
+import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, nameOf, projectOf } from '../docker/inventory.ts';
 import type { OriginalsList } from '../schemas.ts';
 import { isParentOfApplications, type PathUse } from './parents.ts';
@@ -27,6 +27,10 @@ export interface OtherUser extends PathUse {
   readonly directory?: string;
   /** The project was adopted, so its present files are in the cluster. */
   readonly isMoved?: boolean;
+  /** The container is the cluster's. */
+  readonly isTask?: boolean;
+  /** What the container mounts there appears on the machine. */
+  readonly sharesMounts?: boolean;
 }
 
 /** Whether a mount exists in order to use the files at `path`. A tool's mount of a parent does not. `uses` are all mounts of the machine. */
@@ -57,9 +61,10 @@ export async function findOtherUsers(
       image: info.Image,
       projectDirectory: project && info.Labels[`${COMPOSE}project.working_dir`],
       isRunning: isRunning(info),
+      isTask: isOurs(info),
     };
-    for (const { Source: realPath, Destination: target, Name: volume, RW: isWritten } of info.Mounts)
-      users.push({ ...common, realPath, target, volume, isWritten });
+    for (const { Source: realPath, Destination: target, Name: volume, RW: isWritten, Propagation } of info.Mounts)
+      users.push({ ...common, realPath, target, volume, isWritten, sharesMounts: /shared/.test(Propagation) });
   }
   const directories = strangers.flatMap(({ Labels }) => Labels?.[`${COMPOSE}project.working_dir`] ?? []);
   const signature = signatureOf(own);

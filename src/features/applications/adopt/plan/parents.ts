@@ -23,6 +23,9 @@ export interface PathUse {
 /** Projects are often named after the content that they share. */
 const CONTENT_WORDS = /^(app|books?|data|downloads?|files?|media|movies?|music|photos?|storage|torrents?|tv|usenet)$/;
 const STATE_TARGET = /^\/(config|etc|var\/lib)(\/|$)/;
+/** Backup tools, file servers and editors, which handle whatever they find. */
+const FILE_TOOL =
+  /backup|backrest|borg|code-server|duplica[ct]|filebrowser|filestash|ftp|kopia|rclone|restic|rsync|samba|smb|syncthing|webdav/;
 /** System directories that some owners use as their library. */
 const LIBRARY_ROOTS = ['/media', '/mnt'];
 const MIN_NAME_LENGTH = 3;
@@ -37,6 +40,7 @@ const toWords = (names: readonly string[]): string[] =>
 /** Whether a mount below `folder` holds an application's own files, judging by its name and by where the container has it. */
 function isApplicationFolder(use: PathUse, folder: string): boolean {
   const { realPath, volume, target = '', project = '', service = '', image = '' } = use;
+  if (!use.isWritten) return false;
   if (volume !== undefined || STATE_TARGET.test(target)) return true;
   const names = toWords([project, service, basename(image).replace(/[:@].*/, '')]);
   return toWords(realPath.slice(folder.length).split('/')).some((word) =>
@@ -45,16 +49,24 @@ function isApplicationFolder(use: PathUse, folder: string): boolean {
 }
 
 /**
- * A folder is a parent of applications if it is a system directory, contains a project's Compose files or another such parent, or if
- * at least half of the folders that are mounted from it are applications' own. `uses` are all mounts of the machine.
+ * A folder is a parent of applications if it is a system directory, if it contains a project's Compose files or another such parent,
+ * if only file tools mount it, or if at least half of the folders that are mounted from it are applications' own. `uses` are all
+ * mounts of the machine.
  */
 export function isParentOfApplications(folder: string, uses: readonly PathUse[]): boolean {
-  if (isMachinePath(folder) && !LIBRARY_ROOTS.includes(folder)) return true;
+  const whole = uses.filter(({ realPath }) => realPath === folder);
+  if (whole.some(({ volume }) => volume !== undefined)) return false;
+  const isLibrary = LIBRARY_ROOTS.includes(folder) && whole.some(({ isWritten }) => isWritten);
+  if (isMachinePath(folder) && !isLibrary) return true;
   if (uses.some(({ projectDirectory }) => projectDirectory !== undefined && isWithin(projectDirectory, folder)))
     return true;
   const inner = outermost(
     uses.flatMap(({ realPath }) => (realPath !== '' && isBelow(realPath, folder) ? realPath : [])),
   );
+  const isAboveOthers = uses.some(
+    ({ realPath, project }) => isBelow(realPath, folder) && whole.some((one) => one.project !== project),
+  );
+  if (isAboveOthers && whole.every(({ service, image }) => FILE_TOOL.test(`${service} ${image}`))) return true;
   const own = inner.filter((path) => uses.some((use) => use.realPath === path && isApplicationFolder(use, folder)));
   if (own.length > 0 && own.length * 2 >= inner.length) return true;
   // The subfolders of an application's own folder make no parent of it.

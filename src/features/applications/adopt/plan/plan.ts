@@ -1,9 +1,15 @@
 import { existsSync } from 'node:fs';
-import { realpath } from 'node:fs/promises';
+import { realpath, stat } from 'node:fs/promises';
 import { isAbsolute, posix } from 'node:path';
 import type Docker from 'dockerode';
+import { liveMounts } from '#adapters/host/mounts.ts';
 import type { ApiClient } from '#client/api-client.ts';
-import { type AdoptionChoices, MAX_ADOPTED_MOUNTS, REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
+import {
+  type AdoptionChoices,
+  MAX_ADOPTED_MOUNTS,
+  REMOTE_COPY_VERSION,
+  SHARED_FOLDERS_VERSION,
+} from '#core/state/adoptions.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { PORT_BINDINGS_VERSION } from '#model/task-network.ts';
 import type { ClusterView } from '#services/api/schemas.ts';
@@ -23,7 +29,7 @@ import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
 import { expectDevices } from './devices.ts';
 import { type EarlierData, earlierData } from './earlier-data.ts';
-import { compareMounts, findBinds } from './find-mounts.ts';
+import { compareMounts, findBinds, findVolumes } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
 import { expectRulesToHold } from './firewall.ts';
 import { measureNeeds, type TaskNeed } from './needs.ts';
@@ -44,6 +50,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import { isDirectoryIn } from '../docker/container-files.ts';
 import { findOtherUsers, findOwnUses } from './other-users.ts';
+import { type Batch, chooseFolderName, planSharing, type SharedFolder } from './shared-folders.ts';
 
 // Plans an adoption: decides and checks as much as possible while Docker still runs the project, and changes nothing.
 
@@ -54,6 +61,8 @@ export interface Plan extends FoundProject {
   readonly choices: AdoptionChoices;
   readonly fates: readonly BindFate[];
   readonly copies: readonly Copy[];
+  /** The shared folders that it uses. Those that the cluster lacks are adopted first. */
+  readonly folders: readonly SharedFolder[];
   readonly needs: readonly TaskNeed[];
   readonly prepared: Prepared;
   /** Translates the same Compose files again, with the binds as they are now. */
@@ -81,6 +90,7 @@ export async function planAdoption(
   found: FoundProject,
   all: readonly Docker.ContainerInfo[],
   flags: AdoptFlags,
+  batch: Batch,
 ): Promise<Plan> {
   const { fetchAdoption, joinDockerNetworks, keepLiveBinds, kindLines, loadProject, prepare } =
     await loadProjectTools();
@@ -136,13 +146,24 @@ export async function planAdoption(
       return size;
     },
   };
-  const fates = await decideFates(await findBinds(project), ctx);
+  const binds = await findBinds(project);
+  const sharing = await planSharing([...binds, ...(await findVolumes(project))], {
+    ...ctx,
+    batch: { ...batch, projects: [found.name, ...batch.projects] },
+    roomBytes: maxFolderBytes(machines),
+    isSupported: version >= SHARED_FOLDERS_VERSION && (await stat(peer.dataDir)).uid === 0,
+    nameFor: (folder) => chooseFolderName(client, peer, folder, batch),
+  });
+  const shared = [...sharing.values()].filter((one) => 'folder' in one);
+  const live = [...liveMounts(), ...batch.folders.map(({ path }) => path)];
+  const fates = await decideFates(binds, { ...ctx, sharing, live });
   if (receiver !== undefined && flags.to !== undefined) expectRoomOn(receiver, fates);
   const given = (name?: string) => flags.priority?.findLast((one) => one.project === name)?.priority;
   const priority = given(found.name) ?? given() ?? adoption?.choices?.priority;
   const bindings = version >= PORT_BINDINGS_VERSION ? bindingsOf(containers, adoption?.choices) : [];
   const choices = {
     ...choicesOf(project, fates, volumes, machines[0].canReplicate),
+    ...(shared.length > 0 && { folderLinks: shared.map(({ link }) => link) }),
     ...(bindings.length > 0 && { bindings }),
     ...(priority && { priority }),
     ...(backups.length > 0 && { backups }),
@@ -160,8 +181,8 @@ export async function planAdoption(
   const prepared = await translate();
   expectVariablesSet(prepared, containers);
   const chosen = kindLines(project).flatMap(({ source = '' }) => project.model.volumes?.[source]?.name ?? []);
-  const copies = await planCopies(prepared, containers, ctx, taken, chosen);
-  if (containers.length === 0) expectData(found.name, prepared, copies);
+  const copies = await planCopies(prepared, containers, { ...ctx, sharing }, taken, chosen);
+  if (containers.length === 0 && shared.length === 0) expectData(found.name, prepared, copies);
   const specs = prepared.draft.tasks.map(({ spec }) => spec);
   let loads = await loadsOf(specs, copies, peer.dataDir);
   const isResumed = receiver !== undefined && begun?.[0]?.node === receiver.id;
@@ -194,6 +215,7 @@ export async function planAdoption(
     choices: { ...choices, ...(isCurrent && holders.length > 0 && { holders }) },
     fates,
     copies,
+    folders: [...new Set(shared.map(({ folder }) => folder))],
     needs: await measureNeeds(specs, containers),
     prepared,
     prepare: translate,
@@ -306,7 +328,7 @@ function choicesOf(
 ): AdoptionChoices {
   // The defaults need no entry: `up` delivers relative binds, and leaves absolute binds on the host.
   const binds = fates.flatMap(({ as, bind: { storedAs: path } }) =>
-    as === 'inside' || as === (isAbsolute(path) ? 'host' : 'copied') ? [] : { path, as },
+    as === 'inside' || as === 'folder' || as === (isAbsolute(path) ? 'host' : 'copied') ? [] : { path, as },
   );
   if (Math.max(binds.length, volumes.length) > MAX_ADOPTED_MOUNTS)
     throw new TaskOrgError(

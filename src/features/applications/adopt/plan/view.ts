@@ -1,4 +1,5 @@
 import { isAbsolute, join } from 'node:path';
+import type { FolderLink } from '#core/state/adoptions.ts';
 import { isWithin } from '#model/host-access.ts';
 import { isDataPath } from '#model/host-paths.ts';
 import { needOfTasks } from '#model/needs.ts';
@@ -10,6 +11,7 @@ import { estimateLastPassMs, type TreeSize } from '../copy/mirror.ts';
 import { type BindFate, staysOnHost } from './bind-fates.ts';
 import { isAnonymous } from '../docker/inspection.ts';
 import type { Plan } from './plan.ts';
+import { folderTask } from './shared-folders.ts';
 import { flagToSend, viewSpace } from './space.ts';
 import { waitingServices } from './waiting.ts';
 import { holdsDatabase } from '#features/data/live-folders/client.ts';
@@ -52,7 +54,7 @@ export async function viewPlan(plan: Plan, program: string) {
             starts: !request.keepStopped?.includes(task),
           },
     ),
-    mounts: [...plan.fates.map((fate) => viewBind(plan, fate)), ...viewVolumes(plan)],
+    mounts: [...plan.fates.map((fate) => viewBind(plan, fate)), ...viewVolumes(plan), ...viewFolders(plan)],
     ...(priority !== 0 && { priority }),
     ...(plan.choices.priority && plan.choices.priority !== priority && { overriddenPriority: plan.choices.priority }),
     waiting: waitingServices(prepared.draft.tasks.map(({ spec }) => spec)),
@@ -68,10 +70,13 @@ export async function viewPlan(plan: Plan, program: string) {
   };
 }
 
-function spaceOf({ name, machines, loads, fates, prepared }: Plan) {
+function spaceOf({ name, machines, loads, fates, folders, prepared }: Plan) {
+  const folderLoads = folders.flatMap((folder) =>
+    folder.size ? { spec: folderTask(folder, machines).spec, bytes: folder.size.bytes, originalBytes: 0 } : [],
+  );
   const serviceOf = (spec: TaskSpec): string =>
     spec.service ?? prepared.draft.tasks.find((one) => one.spec.group === spec.name)?.spec.service ?? spec.name;
-  const { space, spaceAdvice } = viewSpace(machines, loads, serviceOf);
+  const { space, spaceAdvice } = viewSpace(machines, [...folderLoads, ...loads], serviceOf);
   for (const { bind, size } of fates.filter(({ lacksSpace }) => lacksSpace)) {
     const flag = flagToSend(machines, size?.bytes ?? 0);
     const next = flag ? `add ${flag}, which copies it to that machine first` : 'free some space or add a machine';
@@ -103,6 +108,8 @@ const servicesWith = ({ prepared }: Plan, volume: string): string[] =>
 function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
   const { draft } = plan.prepared;
   const common = { source: shown(bind.storedAs), reason, ...sizeFields(size) };
+  const link = plan.choices.folderLinks?.find((one) => !one.isVolume && one.source === bind.storedAs);
+  if (link !== undefined) return { ...common, ...viewLink(plan, link) };
   const holdings = draft.holdings.filter(
     ({ path, adoptedFrom = path }) => adoptedFrom && isWithin(bind.path, adoptedFrom),
   );
@@ -119,6 +126,37 @@ function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
     users.some(({ onNodeLoss }) => onNodeLoss === 'wait');
   const fate = as === 'shared' ? as : pins || as === 'pinned' ? 'pinned' : bind.isOnNetwork ? 'shared' : 'machine';
   return { ...common, services: users.flatMap(({ service }) => service ?? []), fate };
+}
+
+/** A service that is tied to this machine binds the live folder, whose data is replicated all the same. */
+function viewLink({ prepared, machines }: Plan, { hostPath }: FolderLink): Pick<MountView, 'services' | 'fate'> {
+  const services = prepared.draft.tasks.flatMap(({ spec: { service, volumes, binds = [] } }) =>
+    volumes.some(({ importedFrom }) => importedFrom === hostPath) || binds.some(({ source }) => source === hostPath)
+      ? (service ?? [])
+      : [],
+  );
+  return { services, fate: machines[0].canReplicate ? 'replicated' : 'backed up' };
+}
+
+/** The volumes that other projects use too, and the shared folders that are copied before the project. */
+function viewFolders(plan: Plan): MountView[] {
+  const links = plan.choices.folderLinks ?? [];
+  const volumes = links.flatMap((link) =>
+    link.isVolume
+      ? {
+          source: `volume ${link.source}`,
+          ...viewLink(plan, link),
+          reason: `in ${link.folder}, with other projects`,
+          ...sizeFields(undefined),
+        }
+      : [],
+  );
+  const folders = plan.folders.flatMap(({ name, path, dockerVolume, size }) => {
+    const link = links.find(({ folder }) => folder === name);
+    const reason = `a new stack that holds ${dockerVolume === undefined ? path : `the volume ${dockerVolume}`}`;
+    return link && size ? { source: name, ...viewLink(plan, link), reason, ...sizeFields(size) } : [];
+  });
+  return [...volumes, ...folders];
 }
 
 function viewVolumes(plan: Plan): MountView[] {

@@ -23,13 +23,14 @@ export const sharedFolders = (state: ClusterState): SharedFolder[] =>
     phase === 'adopted' && choices?.sharedFolder ? { name, node, ...choices.sharedFolder } : [],
   );
 
-/** The stacks whose tasks mount the folder, and the adopted stacks that are down and will mount it again. */
-export function stacksUsing(state: ClusterState, folder: string): string[] {
+/** The stacks whose tasks mount the folder, and the adopted stacks that are down or were ejected on a machine other than `self`. */
+export function stacksUsing(state: ClusterState, folder: string, self: NodeId): string[] {
   const mounting = [...state.tasks.values()].flatMap(({ spec }) =>
     foldersOf(spec).includes(folder) ? (spec.stack ?? spec.name) : [],
   );
-  const adopted = [...adoptions.all(state)].flatMap(([stack, { phase, choices }]) =>
-    (phase === 'adopted' || phase === 'starting') && choices?.folderLinks?.some((link) => link.folder === folder)
+  const adopted = [...adoptions.all(state)].flatMap(([stack, { phase, node, choices }]) =>
+    (phase === 'adopted' || phase === 'starting' || node !== self) &&
+    choices?.folderLinks?.some((link) => link.folder === folder)
       ? stack
       : [],
   );

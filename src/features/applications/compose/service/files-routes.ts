@@ -74,7 +74,7 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       const folders = Object.entries(findStored(api, name)?.project.deployed?.folders ?? {});
       // A token that is limited to stacks learns only of the folders that its stack has.
       const folderLinks = folderLinksOf(peer.state(), name, peer.self).filter(
-        ({ folder }) => permit === undefined || stacksUsing(peer.state(), folder).includes(name),
+        ({ folder }) => permit === undefined || stacksUsing(peer.state(), folder, peer.self).includes(name),
       );
       return {
         ...(folderLinks.length > 0 && { folderLinks }),
