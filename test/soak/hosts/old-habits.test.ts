@@ -122,20 +122,16 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     });
 
     describe.skipIf(lacks('soak'))('with more projects', () => {
-      it('a project that is down keeps a shared folder on the machine, and a shared volume is refused', async () => {
+      it('a project that is down gets the present files of a shared folder and a shared volume', async () => {
         const media = `${lab.homeInside}/media`;
         await sh('.', 'mkdir -p media/new; docker volume create both');
         const both = { volumes: { both: { external: true } } };
         await create('get', { get: box({ volumes: [`${media}/new:/new`, 'both:/both'] }) }, both);
         await sh('get', 'docker compose down');
         await create('tv', { tv: box({ volumes: [`${media}:/media`, 'both:/both'] }) }, both);
-        await expect(sh('tv', 'task-org adopt -y')).rejects.toThrow(/get uses the volume both too/);
-        await sh(
-          'tv',
-          'task-org adopt -y --storage /both=replicated; task-org backup now tv; task-org adopt --remove-originals -y',
-        );
-        await sh('get', 'docker compose up -d; docker compose exec -T get touch /new/film');
-        expect(await sh('tv', 'task-org exec tv ls /media/new; docker volume ls -qf name=^both')).toBe('film\nboth');
+        await sh('tv', 'task-org adopt -y; task-org adopt --remove-originals -y');
+        await sh('get', 'docker compose up -d; docker compose exec -T get touch /new/film /both/cover');
+        expect(await sh('tv', 'task-org exec tv ls /media/new; task-org exec tv ls /both')).toBe('film\ncover');
       });
 
       it('eject writes to a disk in a folder, keeps the files of old containers, and names what it needs', async () => {
