@@ -57,6 +57,10 @@ export async function openApi(deps: {
     verify: async (spec) => {
       for (const feature of all) await feature.verifySpec?.(spec, taskNamed(driver.peer.state(), spec.name)?.spec);
     },
+    beforeCommand: async (tasks, signal = new AbortController().signal) => {
+      const asked = tasks.flatMap((task) => all.flatMap((feature) => feature.beforeCommand?.(task, signal) ?? []));
+      return [...new Set((await Promise.all(asked)).flat())];
+    },
     openStream,
     clock,
     random,

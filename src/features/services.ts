@@ -122,6 +122,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     { ...backup, hooks: replication.hooks },
     { dataOwnersOf, isStackData, movedVolumes },
     withDataRoot,
+    isLocalRequest,
   );
   const containerFiles = createContainerFilesService(ctx, blobs);
   const network = await createNetworkService(ctx);
@@ -165,6 +166,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createGitService(ctx, projectVolumes.transfers, STACK_LOOKUPS),
     copies,
     projectVolumes,
+    projectVolumes.edits,
     copyData,
     network,
     createReachabilityService(ctx),

@@ -19,10 +19,14 @@ export type FaultImpact = (typeof FAULT_IMPACTS)[number];
 export const DELAY_FAULTS = { disk: 'disk-slow', peer: 'peer-starved' } as const;
 export const isDelayFault = (kind: string): boolean => kind === DELAY_FAULTS.disk || kind === DELAY_FAULTS.peer;
 
-/** Kinds of faults about what an adoption has left under Docker. Their remedy is a command. */
-export const ORIGINAL_FAULTS = { containers: 'original-containers', files: 'original-files' } as const;
+/** Kinds of faults about what an adoption has left under Docker, and about a project's folder. Their remedy is a command. */
+export const ORIGINAL_FAULTS = {
+  containers: 'original-containers',
+  files: 'original-files',
+  edits: 'bind-edits',
+} as const;
 export const isAboutOriginals = ({ kind }: { readonly kind: string }): boolean =>
-  kind === ORIGINAL_FAULTS.containers || kind === ORIGINAL_FAULTS.files;
+  Object.values<string>(ORIGINAL_FAULTS).includes(kind);
 
 export const VOLUME_SERVER_FAULT = 'volume-server';
 export const CLOCK_FAULT = 'clock';

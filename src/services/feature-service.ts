@@ -2,6 +2,7 @@ import type { StandbyFact } from '#model/facts.ts';
 import type { ReconcileEvent } from '#core/reconcile/types.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { Room } from '#model/needs.ts';
+import type { TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { MachineCheck } from '#ports/machine-check.ts';
 import type { BeforeEndHook, BeforeStopHook, PreStartHook } from '#ports/replica-hooks.ts';
@@ -27,6 +28,8 @@ export interface FeatureService extends RpcHandler {
   onApiReady?(): Promise<void>;
   /** Throws if a submitted spec cannot work. For checks that take time; `before` is the spec that it replaces. */
   verifySpec?(spec: TaskSpec, before: TaskSpec | undefined): Promise<void>;
+  /** Before a command, a signal or a restart: brings the task's replicas the files that the user has saved. Returns warnings. */
+  beforeCommand?(task: TaskRecord, signal: AbortSignal): Promise<readonly string[]>;
   readonly preStart?: PreStartHook;
   readonly beforeStop?: BeforeStopHook;
   readonly beforeEnd?: BeforeEndHook;

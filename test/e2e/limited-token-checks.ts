@@ -87,6 +87,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       'POST /v1/stacks/:name/runs/:id/signal': { signal: 'SIGHUP' },
       'POST /v1/copies/:name/links': { service: 'web', port: 80 },
       'POST /v1/tasks/:task/scale': { replicas: 0 },
+      'PUT /v1/mounts/projects/:project/homes': { binds: [] },
       'POST /v1/mounts/projects/:project': { seeds: [], volumes: [] },
       'POST /v1/mounts/projects/:project/binds/:volume/preview': {
         seed: `files-${'0'.repeat(12)}-${'0'.repeat(8)}-${'0'.repeat(32)}`,

@@ -1,4 +1,4 @@
-import { lstat, mkdir, open, readlink, realpath } from 'node:fs/promises';
+import { type FileHandle, lstat, mkdir, open, readlink, realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 
@@ -6,20 +6,26 @@ import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 
 const O_PATH = 0o10000000;
 
+/** Names an open file, whatever is renamed meanwhile. Only on Linux. */
+export const descriptorPath = ({ fd }: FileHandle): string => `/proc/${process.pid}/fd/${fd}`;
+
+/** Opens the real path `path` for `descriptorPath`. Throws if it now has a link. */
+export async function openReal(path: string, hint?: string): Promise<FileHandle> {
+  const file = await open(path, O_PATH);
+  if ((await readlink(descriptorPath(file)).catch(() => undefined)) === path) return file;
+  await file.close();
+  throw new TaskOrgError(
+    'refused',
+    `${path} was replaced by a symbolic link after it was checked`,
+    hint ? { hint } : {},
+  );
+}
+
 /** Runs `work` with a path that names the file at the real path `path`, whatever is renamed meanwhile. Throws if it now has a link. */
 export async function withOpened<T>(path: string, work: (opened: string) => Promise<T>): Promise<T> {
   if (process.platform !== 'linux') return await work(path);
-  const file = await open(path, O_PATH);
-  try {
-    const opened = `/proc/${process.pid}/fd/${file.fd}`;
-    if ((await readlink(opened)) !== path)
-      throw new TaskOrgError('refused', `${path} was replaced by a symbolic link after it was checked`, {
-        hint: 'find the task that changed it, and restart the task that mounts it',
-      });
-    return await work(opened);
-  } finally {
-    await file.close();
-  }
+  await using file = await openReal(path, 'find the task that changed it, and restart the task that mounts it');
+  return await work(descriptorPath(file));
 }
 
 /** The real path of `subPath` in a volume's directory; created as a directory if missing. Links may not lead outside. */

@@ -54,6 +54,8 @@ export interface ApiContext {
   readonly permit?: Permit | undefined;
   /** Throws if a feature finds that a submitted spec cannot work. It may take a while. */
   readonly verify: (spec: TaskSpec) => Promise<void>;
+  /** See `FeatureService.beforeCommand`. */
+  readonly beforeCommand: (tasks: readonly TaskRecord[], signal?: AbortSignal) => Promise<string[]>;
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */

@@ -1,8 +1,9 @@
 import { Type } from 'typebox';
 import { expectOpenToClients } from '#core/state/closed-stacks.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { escapeLine } from '#model/terminal-text.ts';
 import type { ExecOptions } from '#ports/runtime.ts';
-import { decodeFrames } from '../remote/stream-frames.ts';
+import { decodeFrames, encodeFrame, FRAME } from '../remote/stream-frames.ts';
 import { type ApiContext, expectVersion } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
 import { bytesOf, fields, route, type Routes, TaskParam } from './openapi.ts';
@@ -41,9 +42,11 @@ export function replicaRoutes(app: Routes, ctx: ApiContext): void {
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
       expectOpenToClients(peer.state(), task.spec);
       ctx.remote.expectReplica(task, request.query.slot ?? 0);
-      return sendFrames(reply, (gone) => {
+      return sendFrames(reply, async function* (gone) {
+        for (const warning of await ctx.beforeCommand([task], gone))
+          yield encodeFrame(FRAME.stderr, `warning: ${escapeLine(warning)}${options.tty ? '\r\n' : '\n'}`);
         const input = decodeFrames(request.body as AsyncIterable<Uint8Array>);
-        return ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone);
+        yield* ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone);
       });
     },
   );

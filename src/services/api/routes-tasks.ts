@@ -209,6 +209,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
   const desire = (verb: string, summary: string, desired: 'running' | 'stopped', restart: boolean): void => {
     app.post(`/tasks/:task/${verb}`, route('operator', summary, ChangeView, { params: TaskParam }), async (request) => {
       const task = findTaskOrContainer(peer, request.params.task);
+      const warnings = desired === 'running' ? await ctx.beforeCommand([task]) : [];
       const pins = restart ? (await ctx.images.resolve(task.spec, task.spec)).imagePins : undefined;
       const changed = await proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
         type: 'task.desire',
@@ -218,6 +219,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
         ...(restart && { keepFiles: true }),
         ...(pins && { repin: { image: task.spec.image, pins } }),
       });
+      if (warnings.length > 0) return { ...changed, warnings };
       if (desired === 'stopped') expectStopped(ctx, [task]);
       if (desired === 'running' || task.spec.backup === undefined) return changed;
       await Promise.all([untilApplied(ctx, changed.index), untilGone(ctx, task)]);

@@ -1,4 +1,4 @@
-import { constants } from 'node:fs';
+import { type BigIntStats, constants } from 'node:fs';
 import { lstat, open, readdir, readlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
@@ -48,13 +48,18 @@ export function packFiles(items: AsyncIterable<Packable | Uint8Array>, nameOf: (
 }
 
 const READ_BYTES = 1024 * 1024;
+/** PATH_MAX. It limits the depth, and thereby the open descriptors. */
+const MAX_PATH_LENGTH = 4096;
+const NO_FOLLOW = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
 
 export interface ReadOptions {
   onSkipped?(path: string): void;
   /** With it, extended attributes and hard links are kept. It must not follow a link at `path`. */
   xattrsOf?(path: Buffer): readonly Xattr[];
   /** Returns the entry to send without content in place of a file, which is then not read. */
-  placeholderFor?(file: Packable): Packable | undefined;
+  placeholderFor?(file: Packable, stat: BigIntStats): Packable | undefined;
+  /** Another user may replace directories by links meanwhile, so each is read through a descriptor. Only on Linux. */
+  readonly isUntrusted?: boolean;
 }
 
 /** A file or directory of this machine and all below it, except pipes, sockets and devices. `name` is its name in the archive. */
@@ -72,7 +77,7 @@ async function* readEntries(
   const stat = await lstat(raw).catch((cause: NodeJS.ErrnoException) => {
     throw new TaskOrgError(
       'invalid_input',
-      `cannot read ${path}: ${cause.code === 'ENOENT' ? 'it is not there' : cause.message}`,
+      `cannot read ${options.isUntrusted ? name : path}: ${cause.code === 'ENOENT' ? 'it is not there' : cause.message}`,
     );
   });
   const { mode, uid, gid, mtimeMs } = stat;
@@ -89,17 +94,24 @@ async function* readEntries(
     yield { ...base, kind: 'link', sizeBytes: 0, target: printableOf(await readlink(raw, 'buffer')) };
   else if (stat.isDirectory()) {
     yield { ...base, kind: 'directory', sizeBytes: 0 };
-    for (const child of (await readdir(raw, 'buffer')).map(printableOf).sort())
-      yield* readEntries(join(path, child), `${name}/${child}`, options, linked);
+    if (options.isUntrusted && name.length > MAX_PATH_LENGTH)
+      throw new TaskOrgError('too_large', `a path is longer than ${MAX_PATH_LENGTH} bytes`);
+    await using opened = options.isUntrusted ? await open(raw, NO_FOLLOW | constants.O_DIRECTORY) : undefined;
+    const directory = opened ? `/proc/self/fd/${opened.fd}` : path;
+    for (const child of (await readdir(bytesOfName(directory), 'buffer')).map(printableOf).sort())
+      yield* readEntries(join(directory, child), `${name}/${child}`, options, linked);
   } else if (stat.isFile()) {
-    const file = await open(raw, constants.O_RDONLY | constants.O_NOFOLLOW);
+    const file = await open(raw, NO_FOLLOW);
     try {
-      const { size: exactSize, dev, ino, nlink } = await file.stat({ bigint: true });
+      const opened = await file.stat({ bigint: true });
+      if (!opened.isFile())
+        throw new TaskOrgError('refused', `${name} was replaced while it was read`, { retryable: true });
+      const { size: exactSize, dev, ino, nlink } = opened;
       const [size, hardLinkTo] = [Number(exactSize), linked.get(`${dev}:${ino}`)];
       if (hardLinkTo !== undefined) return yield { ...base, kind: 'file', sizeBytes: 0, hardLinkTo };
       if (options.xattrsOf && nlink > 1) linked.set(`${dev}:${ino}`, name);
       const entry: Packable = { ...base, kind: 'file', sizeBytes: size };
-      const placeholder = options.placeholderFor?.(entry);
+      const placeholder = options.placeholderFor?.(entry, opened);
       if (placeholder !== undefined) return yield placeholder;
       yield entry;
       for (let at = 0; at < size;) {

@@ -69,6 +69,7 @@ function context(): ApiContext {
     rejectedPeers: () => [],
     admit: (spec: unknown) => spec,
     verify: async () => {},
+    beforeCommand: async () => [],
     images: { resolve: async (spec: unknown) => spec },
   } as unknown as ApiContext;
 }

@@ -18,6 +18,7 @@ type Request = FastifyRequest<{
     stacks?: readonly string[];
     services?: string[];
     offsite?: unknown;
+    binds?: { volume: string }[];
     values?: { kind: string; name: string }[];
   };
 }>;
@@ -82,10 +83,11 @@ function exec(scope: Scope, request: Request): void {
 }
 
 function changeBind(scope: Scope, request: Request): void {
-  const [stack, { volume = '' }] = [stackInPath(scope, request), request.params];
-  writable(scope, stack);
-  if (stackOfName(scope, volume, '-') !== stack)
-    throw forbidden(`${volume} is not a volume of stack ${stack}`, 'use a token for its stack');
+  const stack = writable(scope, stackInPath(scope, request));
+  const { volume: inPath } = request.params;
+  for (const { volume } of inPath === undefined ? (request.body.binds ?? []) : [{ volume: inPath }])
+    if (stackOfName(scope, volume, '-') !== stack)
+      throw forbidden(`${volume} is not a volume of stack ${stack}`, 'use a token for its stack');
 }
 
 function ownSeed(scope: Scope, { params: { seed } }: Request): void {
@@ -226,6 +228,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'POST /v1/mounts/projects/:project': DEPLOY_STACK,
   'POST /v1/mounts/projects/:project/binds/:volume/preview': { check: changeBind },
   'POST /v1/mounts/projects/:project/binds/:volume/choice': { check: changeBind },
+  'PUT /v1/mounts/projects/:project/homes': { check: changeBind },
   'DELETE /v1/mounts/projects/:project': CHANGE_STACK,
   'GET /v1/mounts/seeds/:seed': { check: ownSeed },
   'PUT /v1/mounts/seeds/:seed': { check: ownSeed },

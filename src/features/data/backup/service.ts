@@ -89,6 +89,8 @@ export interface BackupService extends FeatureService {
   isSaved(set: DataSetId): Promise<boolean>;
   /** Waits for a data set's lock instead. A restore or a final backup cancels the work. */
   readonly betweenBackups: SetLocks['run'];
+  /** Neither waits for a backup nor cancels one, but never overlaps a start or a restore. */
+  readonly besideBackups: SetLocks['beside'];
 }
 
 export async function createBackupService(
@@ -163,6 +165,7 @@ export async function createBackupService(
     // A replicated volume's stamp cannot be read once it is unmounted.
     isSaved: async (set) => scheduler.wasSavedAtStop(set) || (await hasLastBackup(ctx, set)),
     betweenBackups: ctx.locks.run,
+    besideBackups: ctx.locks.beside,
     standbys: () => standbyFacts(ctx),
     routes: (app, api) => backupRoutes(app, { ...api, ...stacks, blobs, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>

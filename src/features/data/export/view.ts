@@ -34,7 +34,7 @@ import { Nullable } from '#services/api/schemas-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { findTask } from '#services/api/views.ts';
 import { schedules, uploads } from '#features/compute/jobs/core.ts';
-import { storedShippedSeeds } from '#features/data/project-volumes/core.ts';
+import { storedShippedSeeds, withEdits } from '#features/data/project-volumes/core.ts';
 import { configOf } from '#features/network/service-network/core.ts';
 import { MAX_PROBED, Members } from './manifest.ts';
 
@@ -264,7 +264,7 @@ function viewKeptData(ctx: ApiContext, owners: readonly string[]): NonNullable<E
 }
 
 function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number] {
-  const { spec } = task;
+  const spec = withEdits(ctx.driver.peer.state(), task.spec);
   const seeds = [...new Set(spec.volumes.flatMap(({ seed }) => seed ?? []))].map((name) => viewSeed(ctx, name));
   return {
     id: task.id,

@@ -1,5 +1,3 @@
-import { hash } from 'node:crypto';
-import { basename } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import type { OnProgress } from '#model/progress.ts';
@@ -8,7 +6,6 @@ import type { Packable } from '#services/archive/pack.ts';
 import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
   baseSeed,
-  CHECKOUT_FILE,
   type DeployedTask,
   hasDigest,
   importSeed,
@@ -20,11 +17,12 @@ import {
   storedVolumes,
 } from './document.ts';
 import { isLiveFolder, resolveSource } from './host-files.ts';
-import { DIRECTORY, directoryTree, type Manifest, readManifest } from './manifest.ts';
+import { DIRECTORY, directoryTree, type Manifest, manifestDigest, readManifest } from './manifest.ts';
 import type { BindPreview, PreviewRequest } from './preview.ts';
 import type { ConflictView, Missing } from './routes.ts';
 import { uploadAll } from './upload.ts';
 
+export { recordHomes } from './edits/client.ts';
 export { type EngineFindings, type FoundVolume, ignoreUnavailable, inspectEngine, locate } from './engine-findings.ts';
 export {
   askLocalEngine,
@@ -56,10 +54,7 @@ async function readBind(path: string, isWritten: boolean): Promise<{ digest: str
     if (source === undefined) return { digest, manifest: new Map([['', { content: DIRECTORY, mode: 0o755 }]]) };
     const manifest = await readManifest(directoryTree(source), source);
     if (manifest.size === 0) throw new Error('it is neither a file nor a directory');
-    const named = [...manifest]
-      .filter(([name]) => basename(name) !== CHECKOUT_FILE)
-      .map(([name, { content, mode }]) => [name, { content, mode }]);
-    return { digest: hash('sha256', JSON.stringify(named)), manifest };
+    return { digest: manifestDigest(manifest), manifest };
   } catch (cause) {
     if (cause instanceof TaskOrgError) throw cause;
     throw new TaskOrgError('invalid_input', `cannot read the bind ${path}: ${(cause as Error).message}`, {

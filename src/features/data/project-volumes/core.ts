@@ -11,8 +11,18 @@ import { LIMITS } from '#model/limits.ts';
 import { BackupSchema, CLOSED, DataSetIdSchema, Str, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 import { SEED_PATTERN } from '#model/task-spec.ts';
 import { specsInUse } from '#features/applications/rolling-updates/model.ts';
+import {
+  editRecords,
+  editsHook,
+  pruneEdits,
+  recordEdit,
+  recordHomes,
+  removeHomes,
+  seedsOfEdits,
+} from './core/edits.ts';
 import { releaseShipped, shippedController } from './core/shipped.ts';
 
+export { presentSeed, withEdits } from './core/edits.ts';
 export { shippedRefusal, storedShippedSeeds } from './core/shipped.ts';
 export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './core/transfer.ts';
 
@@ -82,6 +92,7 @@ export const removeSeeds = defineCommand({
   schema: Type.Object({ prefix: SeedPrefix }, CLOSED),
   since: 8,
   apply: (change, { prefix }) => {
+    removeHomes(change, prefix);
     pruneSeeds(change, prefix, 0);
     for (const records of [choiceRecords, liveRecords])
       for (const [volume, { seed }] of records.all(change.state))
@@ -92,13 +103,14 @@ export const removeSeeds = defineCommand({
 
 function pruneSeeds(change: Change, prefix: string, keep: number): void {
   const names = specsInUse(change.state).flatMap((spec) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
-  const used = new Set(names.map((name) => dataSetOf(name, 0)));
+  const used = new Set([...names, ...seedsOfEdits(change.state, names)].map((name) => dataSetOf(name, 0)));
   const sets = seedSets(change.state, prefix);
   // The largest version may be the last copy of a library that a client of an earlier release replaced by an empty directory.
   const size = (set: DataSetRecord): number => newestBackup(set)?.sizeBytes ?? 0;
   const [largest] =
     keep > 0 && clusterSupports(change.state, CHOICES_VERSION) ? sets.toSorted((a, b) => size(b) - size(a)) : [];
   for (const set of sets.filter(({ id }) => !used.has(id)).slice(keep)) if (set !== largest) deleteDataSet(change, set);
+  pruneEdits(change);
 }
 
 export const Seed = Type.String({ pattern: SEED_PATTERN });
@@ -222,7 +234,17 @@ export const reportConflicts = defineCommand({
 });
 
 export const projectVolumesCore: FeatureCore = {
-  records: [conflictRecords, choiceRecords, liveRecords],
-  commands: [storeSnapshot, removeSeeds, reportConflicts, recordChoice, recordLive, releaseShipped],
+  records: [conflictRecords, choiceRecords, liveRecords, ...editRecords],
+  afterApply: editsHook,
+  commands: [
+    recordHomes,
+    recordEdit,
+    storeSnapshot,
+    removeSeeds,
+    reportConflicts,
+    recordChoice,
+    recordLive,
+    releaseShipped,
+  ],
   controllers: [shippedController],
 };

@@ -7,8 +7,9 @@ import { JOURNAL_DIRECTORY } from '#model/databases.ts';
 import { ignoreEnoent } from '#model/errors.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { Delivery, DeliveryId } from './core.ts';
-import { directoryTree, Entries, fileAt, RelativePath } from './manifest.ts';
-import { entryAt, parentsOf } from './merge.ts';
+import { moveInPlace } from './edits/in-place.ts';
+import { directoryTree, Entries, fileAt, RelativePath, walk } from './manifest.ts';
+import { BLOCKED, entryAt, parentsOf } from './merge.ts';
 
 // Carries out a merge in a volume's directory. Nothing else may write there meanwhile. README.md describes the steps.
 
@@ -32,6 +33,8 @@ const VolumeState = Type.Object({
   replaced: Type.Optional(
     Type.Array(Type.Object({ id: DeliveryId, at: Type.Number(), isChosen: Type.Boolean(), paths: Paths })),
   ),
+  /** The last paths that were changed in place since the last start. */
+  edited: Type.Optional(Paths),
   /** Moves that may be incomplete. `from` and `to` are directories of the volume. */
   pending: Type.Optional(
     Type.Object({
@@ -40,6 +43,8 @@ const VolumeState = Type.Object({
       outgoing: Paths,
       incoming: Paths,
       modes: Type.Array(Type.Tuple([RelativePath, Type.Integer()])),
+      /** Containers have the files mounted. Nothing is moved to `to`. */
+      isInPlace: Type.Optional(Type.Boolean()),
     }),
   ),
 });
@@ -56,11 +61,29 @@ export async function openVolume(dir: string): Promise<VolumeState> {
   return state.pending === undefined ? state : await commitDelivery(dir, state);
 }
 
+/** A backup may have read the files before an edit in place, and the state after it. This takes the files as they are. */
+export async function withEditsChecked(dir: string, { edited, ...state }: VolumeState): Promise<VolumeState> {
+  if (edited === undefined) return state;
+  const mount = directoryTree(join(dir, SEED_CONTENT));
+  const tops = new Set(edited);
+  const isEdited = (path: string): boolean => [...parentsOf(path), path].some((one) => tops.has(one));
+  const expected = new Map(state.delivered.filter(([path]) => isEdited(path)));
+  const found: VolumeState['delivered'] = [];
+  for (const top of tops)
+    if (!parentsOf(top).some((parent) => tops.has(parent)) && (await entryAt(mount, top, false)) !== BLOCKED)
+      for await (const entry of walk(mount, top, true)) found.push(entry);
+  const isSame =
+    found.length === expected.size && found.every(([path, e]) => expected.get(path)?.content === e.content);
+  const delivered = [...state.delivered.filter(([path]) => !isEdited(path)), ...found];
+  return await commitDelivery(dir, isSame ? state : { ...state, seed: '', delivered });
+}
+
 /** Once the first write is durable, the delivery has happened. Every later step can be repeated. */
 export async function commitDelivery(dir: string, { pending, ...state }: VolumeState): Promise<VolumeState> {
   const write = (value: VolumeState) => writeWhole(join(dir, STATE_FILE), Buffer.from(JSON.stringify(value)));
-  if (pending !== undefined) {
-    await write({ ...state, pending });
+  if (pending !== undefined) await write({ ...state, pending });
+  if (pending?.isInPlace) await moveInPlace(join(dir, pending.from, SEED_CONTENT), join(dir, SEED_CONTENT), pending);
+  else if (pending !== undefined) {
     const [from, to] = [join(pending.from, SEED_CONTENT), join(pending.to, SEED_CONTENT)];
     await moveAll(dir, pending.outgoing, SEED_CONTENT, to);
     await moveAll(dir, pending.incoming, from, SEED_CONTENT);

@@ -48,6 +48,12 @@ export async function resolveSource(path: string): Promise<string | undefined> {
   );
 }
 
+/** Tells whether two processes see the same file at a path. Undefined if nothing is there. */
+export async function inodeOf(path: string): Promise<string | undefined> {
+  const found = await lstat(path, { bigint: true }).catch(() => undefined);
+  return found && `${found.dev}-${found.ino}-${found.birthtimeMs}`;
+}
+
 export async function isLiveFolder(path: string): Promise<boolean> {
   const mounts = liveMounts();
   return mounts.length > 0 && mounts.includes(await realpath(path).catch(() => path));

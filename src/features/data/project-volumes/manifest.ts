@@ -1,10 +1,11 @@
-import { createHash } from 'node:crypto';
+import { createHash, hash } from 'node:crypto';
 import { createReadStream, type Stats } from 'node:fs';
 import { lstat, readdir, readlink } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
+import { CHECKOUT_FILE } from './document.ts';
 
 export const MAX_ENTRIES = 200_000;
 export const DIRECTORY = 'directory';
@@ -89,13 +90,24 @@ export async function isInManifest(manifest: Manifest, root: string, path: strin
   return true;
 }
 
-/** `name`: of the tree, for the error. */
+/** Throws if the manifest gets too large. `name`: of the tree, for the error. */
+export function addEntry(manifest: Manifest, path: string, entry: Entry, name: string): void {
+  if (manifest.set(path, entry).size > MAX_ENTRIES)
+    throw new TaskOrgError('invalid_input', `${name} has more than ${MAX_ENTRIES} files`, {
+      hint: 'put them into the image or a named volume',
+    });
+}
+
 export async function readManifest(tree: Tree, name: string): Promise<Manifest> {
   const manifest: Manifest = new Map();
-  for await (const [path, entry] of walk(tree, '', true))
-    if (manifest.set(path, entry).size > MAX_ENTRIES)
-      throw new TaskOrgError('invalid_input', `${name} has more than ${MAX_ENTRIES} files`, {
-        hint: 'put them into the image or a named volume',
-      });
+  for await (const [path, entry] of walk(tree, '', true)) addEntry(manifest, path, entry, name);
   return manifest;
+}
+
+/** Names a bind's seed. Times and owners do not count. */
+export function manifestDigest(manifest: Manifest): string {
+  const named = [...manifest]
+    .filter(([name]) => basename(name) !== CHECKOUT_FILE)
+    .map(([name, { content, mode }]) => [name, { content, mode }]);
+  return hash('sha256', JSON.stringify(named));
 }

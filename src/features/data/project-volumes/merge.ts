@@ -10,7 +10,8 @@ import { DIRECTORY, type Entry, type Manifest, type Tree, walk } from './manifes
 const FEW = { files: 10, sizeBytes: 256 * 1024 };
 /** Of SQLite and DuckDB. */
 const JOURNALS = ['-wal', '-journal', '.wal'];
-const BLOCKED: Entry = { content: 'blocked', mode: 0 };
+/** In place of an entry whose parent is no directory. */
+export const BLOCKED: Entry = { content: 'blocked', mode: 0 };
 
 export interface Merge {
   readonly base: Manifest;

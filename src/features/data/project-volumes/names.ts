@@ -33,6 +33,9 @@ export const baseSeed = (project: string, volume: string): string => seedName(pr
 
 export const hasDigest = (seed: string, ofFiles: string): boolean => seed.endsWith(`-${digest(ofFiles, 32)}`);
 
+/** The seed of the same bind with other files. */
+export const withDigest = (seed: string, ofFiles: string): string => `${seed.slice(0, -32)}${digest(ofFiles, 32)}`;
+
 /** Whether it stands for a folder that did not exist. */
 export const isEmptySeed = (seed = ''): boolean => hasDigest(seed, '');
 

@@ -10,6 +10,7 @@ import type { TreeFile } from '#ports/data-trees.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import type { MountContext } from './context.ts';
 import { Choice, choiceRecords, conflictRecords, liveRecords, newestSeed, Seed, Summary } from './core.ts';
+import { withEdits } from './core/edits.ts';
 import { STATE_FILE, volumeStateOf } from './delivery.ts';
 import { isAdoptedSeed } from './document.ts';
 import { DIRECTORY, Entries, looksDelivered, readManifest, type Tree } from './manifest.ts';
@@ -36,9 +37,10 @@ export type BindPreview = Static<typeof BindPreview>;
 /** The tasks of a project that receive the files of a bind. */
 export const bindHolders = ({ peer }: MountContext, project: string, volume: string) =>
   [...peer.state().tasks.values()].flatMap((task) => {
-    const mounts = task.spec.volumes.filter(({ name, seed }) => name === volume && seed);
+    if (task.spec.stack !== project || task.spec.oneOff) return [];
+    const mounts = withEdits(peer.state(), task.spec).volumes.filter(({ name, seed }) => name === volume && seed);
     const seed = mounts[0]?.seed;
-    if (seed === undefined || task.spec.stack !== project || task.spec.oneOff) return [];
+    if (seed === undefined) return [];
     const isWithheld = Boolean(conflictRecords.get(peer.state(), `${task.id}.${volume}`)?.count);
     return { task, seed, isWithheld, isCopy: mounts.every(isReproducible) };
   });

@@ -13,7 +13,8 @@ import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import type { MountContext } from './context.ts';
 import { type Choice, CHOICES_VERSION, choiceRecords, conflictRecords, newestSeed, reportConflicts } from './core.ts';
-import { commitDelivery, openVolume, REPLACED, STAGING, type VolumeState } from './delivery.ts';
+import { copiedBinds, hasEdits, presentSeed } from './core/edits.ts';
+import { commitDelivery, openVolume, REPLACED, STAGING, type VolumeState, withEditsChecked } from './delivery.ts';
 import { isAdoptedSeed } from './document.ts';
 import { directoryTree, looksDelivered, readManifest } from './manifest.ts';
 import { type MergePlan, planMerge, planReplacement } from './merge.ts';
@@ -21,7 +22,7 @@ import { copyMetadata } from './metadata.ts';
 import { checksumsOf, mergeBase, SEED_PART, withPaths } from './seed-files.ts';
 import { newestOf } from './stored-volumes.ts';
 
-// Delivers project files into a replica's volumes, after its restore and before its start.
+// Delivers project files into a replica's volumes, after its restore and before its start. Edits of read-only binds also come later.
 
 /** The clock of file times lags the system's by less than this. */
 const FILE_CLOCK_LAG_MS = 20;
@@ -29,6 +30,8 @@ const FILE_CLOCK_LAG_MS = 20;
 const REPORT_TIMEOUT_MS = 2_000;
 /** How long replaced files are kept, and for how many of the deliveries that needed no consent. */
 const UNDO = { forMs: 30 * 24 * 3600_000, unchosen: 10 };
+/** The next start checks this many of the paths that were edited in place. */
+const EDITS_CHECKED = 1000;
 
 interface Target {
   readonly project: string;
@@ -38,16 +41,23 @@ interface Target {
   readonly writable: boolean;
   /** The data is from a backup that someone restored, and this seed was merged before. */
   readonly isRestored: boolean;
+  readonly isRunning: boolean;
 }
 
+/** Returns the volumes whose delivery is withheld. If the replica `isRunning`, only edited read-only binds are delivered. */
 export async function seedVolumes(
   ctx: MountContext,
   replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
-): Promise<void> {
+  isRunning = false,
+): Promise<string[]> {
   const { taskId, spec } = replica;
-  const volumes = spec.volumes.filter(({ seed }) => seed !== undefined);
+  const copied = copiedBinds(spec);
+  const volumes = spec.volumes.filter(
+    ({ name, seed }) => seed !== undefined && (!isRunning || (copied.has(name) && hasEdits(ctx.peer.state(), seed))),
+  );
+  const withheld: string[] = [];
   const parts = await runtime.dataParts({ ...replica, spec: { ...spec, volumes } }, signal);
   for (const [volume, mounts] of Map.groupBy(volumes, ({ name }) => name)) {
     const seed = mounts[0]?.seed;
@@ -60,8 +70,11 @@ export async function seedVolumes(
     const isRestored = replica.base?.chosen === true && known?.seed === seed;
     // A stack's copy follows the choices and the merge base of the real volume.
     const real = spec.copyOf?.volumes?.[spec.volumes.findIndex(({ name }) => name === volume)] ?? volume;
-    const target = { project: spec.copyOf?.stack ?? spec.stack ?? '', volume: real, dir, seed, writable, isRestored };
+    const project = spec.copyOf?.stack ?? spec.stack ?? '';
+    const present = writable ? seed : presentSeed(ctx.peer.state(), seed);
+    const target = { project, volume: real, dir, seed: present, writable, isRestored, isRunning };
     const { last } = await seedVolume(ctx, target, signal);
+    if (last?.withheld) withheld.push(volume);
     if (last === undefined || isCopy(spec)) continue;
     const lists = last.withheld ? [last.conflicts, last.deleted, last.overwritten] : [];
     const { count = last.withheld ? 1 : 0, paths = [] } = lists.find((list) => list.count > 0) ?? {};
@@ -72,13 +85,16 @@ export async function seedVolumes(
     const command = reportConflicts.create({ by: ctx.peer.self, at: ctx.clock.wall() }, report);
     await Promise.race([ctx.propose(command), delay(REPORT_TIMEOUT_MS, undefined, { ref: false })]);
   }
+  return withheld;
 }
 
 async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal): Promise<VolumeState> {
-  const { volume, dir, seed, writable, isRestored } = target;
+  const { volume, dir, seed, writable, isRestored, isRunning } = target;
   const mount = directoryTree(join(dir, SEED_CONTENT), signal);
   let state = await openVolume(dir);
-  const record = choiceRecords.get(ctx.peer.state(), volume);
+  if (!isRunning) state = await withEditsChecked(dir, state);
+  // A choice may replace the mounted directory itself, so it waits for the next start.
+  const record = isRunning ? undefined : choiceRecords.get(ctx.peer.state(), volume);
   const isNew = record?.id !== state.choiceId && (record?.seed === seed || record?.undoes !== undefined);
   if (isNew && record) state = { ...state, choiceId: record.id };
   const order = isNew && !(record?.isApplied && isRestored) ? record : undefined;
@@ -128,6 +144,8 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
   const { incoming } = plan.moves;
   const paths = incoming.map((path) => join(SEED_PART, SEED_CONTENT, path));
   const isWhole = incoming.includes('');
+  if (isRunning && isWhole && [base, checksums].some((files) => files?.get('')?.content.startsWith('file:') !== true))
+    throw new TaskOrgError('refused', `${volume} can be replaced only by a restart`);
   if (checksums && paths.length > 0) await (isWhole ? stageAll() : withPaths(ctx, snapshot, paths, signal, stage));
   if (isAdoptedSeed(seed) && paths.length > 0) await copyMetadata(join(dir, SEED_CONTENT), join(staging, SEED_CONTENT));
   // A deletion that needed no consent has compared every file.
@@ -140,7 +158,7 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
 
 async function deliver(
   { clock, mayExpire }: MountContext,
-  { dir, writable }: Target,
+  { dir, writable, isRunning }: Target,
   state: VolumeState,
   { summary, moves, delivered }: MergePlan,
   { id, choice, from }: { readonly id: string; readonly choice: Choice; readonly from: string },
@@ -152,7 +170,16 @@ async function deliver(
     ({ at, isChosen }, i) =>
       (at > clock.wall() - UNDO.forMs || !mayExpire(UNDO.forMs)) && (isChosen || i < UNDO.unchosen),
   );
-  const pending = { ...moves, from, to: join(REPLACED, id) };
+  const pending = { ...moves, from, to: join(REPLACED, id), ...(isRunning && { isInPlace: true }) };
+  const edited = isRunning && { edited: [...new Set([...paths, ...(state.edited ?? [])])].slice(0, EDITS_CHECKED) };
   const last = { ...summary, id };
-  return await commitDelivery(dir, { ...state, delivered: [...delivered], conflicts: [], last, replaced, pending });
+  return await commitDelivery(dir, {
+    ...state,
+    ...edited,
+    delivered: [...delivered],
+    conflicts: [],
+    last,
+    replaced,
+    pending,
+  });
 }

@@ -1,3 +1,4 @@
+import type { FastifyRequest } from 'fastify';
 import { localExpiry } from '#services/local-expiry.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { groupOwner } from '#core/state/groups.ts';
@@ -11,6 +12,7 @@ import type { MountContext } from './context.ts';
 import type { BackupService } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { answerDockerVolumes, findDockerVolumes, METHOD_DOCKER_VOLUMES } from './docker-volumes.ts';
+import { createEditService, type EditService } from './edits/service.ts';
 import { answerDeleteVolumes, deleteLocalVolumes, type LocalVolume, METHOD_DELETE_VOLUMES } from './local-volumes.ts';
 import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
 import { seedManifest } from './seed-files.ts';
@@ -50,6 +52,7 @@ export interface ProjectVolumeService extends FeatureService {
   /** The backup service's hooks, extended by groups and seeds. */
   readonly dataHooks: DataHooks;
   readonly transfers: VolumeTransfers;
+  readonly edits: EditService;
   readonly replaceParts: WithoutContext<typeof replaceParts>;
   readonly seedManifest: WithoutContext<typeof seedManifest>;
 }
@@ -61,10 +64,12 @@ export function createProjectVolumeService(
     hooks,
     groupWriters: writers,
     withLock,
+    besideBackups,
     volumeData,
-  }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'volumeData'>,
+  }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'besideBackups' | 'volumeData'>,
   stacks: Pick<MountContext, 'dataOwnersOf' | 'isStackData' | 'movedVolumes'>,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
+  isLocalRequest: (request: FastifyRequest) => boolean,
 ): ProjectVolumeService {
   const { driver, runtime, clock, log } = context;
   const { peer, propose } = driver;
@@ -85,6 +90,7 @@ export function createProjectVolumeService(
     snapshots: async () => ({ roots: [...selections].map(({ root }) => root), storedHere: new Set() }),
   });
   return {
+    edits: createEditService(context, ctx, { besideBackups, withDataRoot, isLocalRequest }),
     onRequest: (method, payload) => {
       if (method === METHOD_DOCKER_VOLUMES) return answerDockerVolumes(context, payload);
       return method === METHOD_DELETE_VOLUMES ? answerDeleteVolumes(context, payload) : undefined;

@@ -5,6 +5,8 @@ import { parseJson } from '#model/json.ts';
 import { Entry } from './manifest.ts';
 import { PreviewRequest } from './preview.ts';
 
+export { serveFolderReader } from './edits/reader.ts';
+
 /** This many JSON values describe 400,000 files with all their fields. */
 const MAX_VALUES = 3_300_000;
 const FILES_PER_BATCH = 5000;

@@ -59,6 +59,7 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
     ...ctx,
     clock,
     verify: async () => {},
+    beforeCommand: async () => [],
     clusterId: `cluster-${seed}`,
     dataKeys: [new Uint8Array(32).fill(seed)],
     log: { warn: (fields: unknown) => warnings.push(fields) },

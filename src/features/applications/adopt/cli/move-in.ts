@@ -8,7 +8,7 @@ import { type KeptBackup, loadProjectTools, type Prepared } from '#features/appl
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
 import { allowStack } from '#features/applications/host-access/client.ts';
 import { copyToSecondMachine } from '#features/applications/images/client.ts';
-import { deliverMounts, expectUnused } from '#features/data/project-volumes/client.ts';
+import { deliverMounts, expectUnused, recordHomes } from '#features/data/project-volumes/client.ts';
 import { keepOwnFiles } from '../docker/container-files.ts';
 import { engine, remember, retireContainers } from '../docker/containers.ts';
 import { isRunning, isServiceOf, listContainers } from '../docker/inventory.ts';
@@ -227,6 +227,10 @@ async function lastCopy(client: ApiClient, plan: Plan, data: CopiedData): Promis
   await client.json('POST', `/v1/stacks/${plan.name}/adoption/files`, {});
   const prepared = await plan.prepare();
   await deliverMounts(client, prepared.mountPlan, { progress: say, movesVolumes: false });
+  const read = prepared.mountPlan.holdings.flatMap(({ volume, seed, path, isData }) =>
+    seed && path && !isData ? { volume, seed, path } : [],
+  );
+  await recordHomes(client, plan.name, read);
   // A container that was started meanwhile would have written after the copy.
   await expectUnused(sources, 0);
   return prepared;

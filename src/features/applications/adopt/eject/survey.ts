@@ -21,7 +21,7 @@ import { holdsVolume, isReproducible } from '#model/task-mounts.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
 import { dataOwnersOf, stacks, stackTasks } from '#features/applications/compose/model.ts';
-import { newestSeed } from '#features/data/project-volumes/core.ts';
+import { newestSeed, withEdits } from '#features/data/project-volumes/core.ts';
 import { stackDataSets } from '../core/ejection.ts';
 import { type LiveContext, listVolume } from './live-volumes.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
@@ -163,7 +163,7 @@ export async function survey(ctx: EjectContext, binds: readonly { volume: string
   const state = peer.state();
   const layout = await layoutOf(ctx);
   const tasks = stackTasks(state, ctx.stack);
-  const mounted = tasks.flatMap(({ spec }) => spec.volumes);
+  const mounted = tasks.flatMap(({ spec }) => withEdits(state, spec).volumes);
   const isPresent = ({ volume, task }: StoredVolume): boolean => {
     const holders = tasks.flatMap(({ spec }) => (holdsVolume(spec, volume) ? spec.name : []));
     if (holders.length > 0) return holders.includes(task);

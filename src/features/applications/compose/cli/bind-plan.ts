@@ -13,6 +13,7 @@ import {
   type PreparedMounts,
   previewBind,
   projectVolumes,
+  recordHomes,
 } from '#features/data/project-volumes/client.ts';
 import type { Choice, FileList, Summary } from '#features/data/project-volumes/core.ts';
 import { isLiveSeed } from '#features/data/project-volumes/document.ts';
@@ -211,6 +212,17 @@ export async function planBinds(
         if (isRecorded && change && (!isCopy || change.deleted.count > 0))
           show(describeUndo(path, change, project, volume, isCopy ? change.presentSeed.slice(-32) : id));
       }
+    },
+    /** Makes this deployment the source of the read-only binds. With `isFollowed`, a local peer delivers their later edits. */
+    recordHomes: async (isFollowed: boolean): Promise<void> => {
+      const read = own.filter(({ isData, path }) => !isData && manifests.has(path));
+      const homes = read.map(({ volume, seed, path }) => ({
+        volume,
+        seed: kept.get(volume) ?? seed,
+        ...(choices.get(path) === 'use-cluster' && { skipped: seed }),
+        ...(isFollowed && { path }),
+      }));
+      await whileNoMaster(() => recordHomes(client, project, homes));
     },
     /** Prints the deliveries that differed from the plan, and fails the command if edits were withheld. Call this after the tasks have started. */
     report: async (): Promise<void> => {

@@ -35,6 +35,8 @@ export async function prepareEdit(client: ApiClient, options: LoadOptions, given
     upload: async (progress: OnProgress): Promise<void> => {
       await whileNoMaster(() => deliverMounts(client, binds.delivered, { progress, movesVolumes: false }));
       await binds.record();
+      // Git's checkout is temporary.
+      await binds.recordHomes(options.bindSources === undefined);
     },
   };
 }

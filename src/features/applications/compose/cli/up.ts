@@ -146,6 +146,7 @@ export async function up(
   await whileNoMaster(() => deliverMounts(client, binds.delivered, { progress: note }));
   await existing.importVolumes();
   await binds.record();
+  await binds.recordHomes(true);
   const answer = await importAndDeploy(client, project.name, imports, flags, (id) => send(false, id));
   // The answer to the attempt that was applied has been lost.
   const result = answer.repeated ? { ...expected, changed: true } : answer;

@@ -25,7 +25,15 @@ import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { ComposeText, FilesDeployed, StackParams as params } from '../schemas.ts';
 import { deployFiles, deployText, type FilesContext, noFiles } from './deploy-files.ts';
 import { knownVolumes, unprotectedVolumes } from './stack-data.ts';
-import { type Author, authorOf, findStored, type StoredRevision, seedsOf, stageProject } from './stored-files.ts';
+import {
+  type Author,
+  authorOf,
+  findStored,
+  type StoredRevision,
+  seedsOf,
+  stageProject,
+  withPresentSeeds,
+} from './stored-files.ts';
 
 const querystring = fields({
   revision: Type.Optional(Type.Integer({ minimum: 1, description: 'by default the newest that has files' })),
@@ -116,7 +124,14 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
     }),
     async ({ params: { name }, query }) => {
       const { revision, project } = await expectStored(name, query.revision);
-      return { revision, project, seeds: seedsOf(api, name, project, query.revision !== undefined) };
+      const seeds = seedsOf(api, name, project, query.revision !== undefined);
+      if (query.revision !== undefined || project.deployed === undefined) return { revision, project, seeds };
+      // Saved edits count as part of the present revision, so that git notices them.
+      const deployed = {
+        ...project.deployed,
+        seeds: withPresentSeeds(api.driver.peer.state(), project.deployed.seeds),
+      };
+      return { revision, project: { ...project, deployed }, seeds };
     },
   );
   app.put(

@@ -53,6 +53,8 @@ export async function runOneOff(
   expectVersion(api, ONE_OFFS_SINCE, 'compose run', 'task-org cluster status lists their versions');
   if (peer.state().tasks.has(id) || peer.state().verdicts.has(id))
     return { hasImage: true, usesHolder: false, warnings: [], ...holdOf(api, id) };
+  // The client reports the edits that are withheld.
+  await api.beforeCommand(stackTasks(peer.state(), stack));
   // A command with volumes runs where those are.
   const tasks =
     request.holder === undefined

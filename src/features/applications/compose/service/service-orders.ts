@@ -58,8 +58,10 @@ export async function killServices(
       .filter((slot) => viewSlot(now, task, slot).state === 'running')
       .map(({ slot }) => ({ task, ...api.remote.expectReplica(task, slot) })),
   );
+  const signalled = [...new Set(targets.map(({ task }) => task))];
+  const warnings = await api.beforeCommand(signalled);
   await Promise.all(targets.map(({ node, replicaId }) => sendSignal(node, replicaId, which)));
-  return { tasks: namesOf([...new Set(targets.map(({ task }) => task))]) };
+  return { tasks: namesOf(signalled), ...(warnings.length > 0 && { warnings }) };
 }
 
 export function bindsToStart(api: ApiContext, name: string, services: readonly string[], order: StartOrder): Binds {
@@ -80,6 +82,8 @@ export async function startServices(
   if (binds !== undefined) await expectUploaded(api, name, binds);
   const keepsFiles = clusterSupports(api.driver.peer.state(), ORDERS_SINCE);
   const { steps, warnings } = planStart(all, chosen, { verb, noDeps, binds });
+  // The client has reported the edits that are withheld.
+  await api.beforeCommand(steps.map(({ task }) => task));
   if (!keepsFiles && steps.some(({ restart }) => restart))
     warnings.push('until every machine is upgraded, a restart makes new containers and delivers no edited binds');
   for (const { task, restart, seeds } of steps)

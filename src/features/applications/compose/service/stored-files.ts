@@ -1,6 +1,7 @@
 import { hash } from 'node:crypto';
 import type { FastifyRequest } from 'fastify';
 import { sameValue } from '#core/state/stable.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
@@ -9,6 +10,7 @@ import { LIMITS } from '#model/limits.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, metaOf } from '#services/api/context.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
+import { presentSeed } from '#features/data/project-volumes/core.ts';
 import { isLiveSeed, type KnownVolumes } from '#features/data/project-volumes/document.ts';
 import { serviceDataOf } from './left-data.ts';
 import {
@@ -70,8 +72,16 @@ export function seedsOf(api: ApiContext, name: string, project?: StoredProject, 
       state.dataSets.has(dataSetOf(seed, 0)) &&
       (present[volume] === undefined || (isRollback && !isLiveSeed(present[volume]) && !isLiveSeed(seed))),
   );
-  return { ...present, ...Object.fromEntries(stored) };
+  const seeds = { ...present, ...Object.fromEntries(stored) };
+  return isRollback ? seeds : withPresentSeeds(state, seeds);
 }
+
+/** Replaces the seeds of read-only binds by those of their saved edits. */
+export const withPresentSeeds = (
+  state: ClusterState,
+  seeds: Readonly<Record<string, string>>,
+): Record<string, string> =>
+  Object.fromEntries(Object.entries(seeds).map(([volume, seed]) => [volume, presentSeed(state, seed)]));
 
 export function stageProject(api: ApiContext, name: string, project: StoredProject) {
   const sealed = sealProject(api.dataKeys, name, project);
