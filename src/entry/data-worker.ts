@@ -28,7 +28,10 @@ const ROLES: Readonly<Record<string, () => Promise<void>>> = {
   compose: async () => serveDocuments((await import('#features/applications/compose/worker.ts')).composeReaders),
   strategies: async () => serveDocuments((await import('#features/compute/strategies/worker.ts')).strategyReaders),
   previews: async () => serveDocuments((await import('#features/data/project-volumes/worker.ts')).previewReaders),
-  binds: async () => (await import('#features/data/project-volumes/worker.ts')).serveFolderReader(port),
+  binds: async () => {
+    const { loadFolderReader } = await import('#features/data/project-volumes/worker.ts');
+    (await loadFolderReader()).serveFolderReader(port);
+  },
   sealing: async () => (await import('#storage/chunks/parallel-sealer.ts')).runSealingHelper(options as never),
   reading: async () => (await import('#storage/snapshots/parallel-reader.ts')).runReadingHelper(options as never),
 };

@@ -5,7 +5,7 @@ import { parseJson } from '#model/json.ts';
 import { Entry } from './manifest.ts';
 import { PreviewRequest } from './preview.ts';
 
-export { serveFolderReader } from './edits/reader.ts';
+export const loadFolderReader = () => import('./edits/reader.ts');
 
 /** This many JSON values describe 400,000 files with all their fields. */
 const MAX_VALUES = 3_300_000;

@@ -34,6 +34,12 @@ export interface FollowerDeps {
   plan(scan: Scan): Promise<EditPlan>;
 }
 
+/** The kernel queues an event before the write returns. Only the second turn is sure to follow a poll that began after this call. */
+async function readQueuedEvents(): Promise<void> {
+  await yieldToEvents();
+  await yieldToEvents();
+}
+
 export class BindFollower {
   readonly path: string;
   /** Why the folder's present files are not delivered. */
@@ -66,8 +72,7 @@ export class BindFollower {
 
   /** Resolves once every change from before this call is delivered, or `problem` says why not. */
   async flush(): Promise<void> {
-    // The kernel has queued the events already.
-    await yieldToEvents();
+    await readQueuedEvents();
     await this.#inTurn(async () => {
       for (let left = ATTEMPTS; left > 0 && this.#timer !== undefined; left--) if (await this.#read(true)) return;
     });
@@ -109,7 +114,7 @@ export class BindFollower {
       this.#failures = 0;
       return true;
     } catch (error) {
-      await yieldToEvents();
+      await readQueuedEvents();
       const isOvertaken = this.#changedAt !== undefined;
       if (!isOvertaken) this.#readAfter(RETRY_MS);
       if (!isOvertaken || ++this.#failures >= ATTEMPTS) this.problem = toTaskOrgError(error).message;
