@@ -6,18 +6,22 @@ export const OP = {
   setattr: 4,
   readlink: 5,
   symlink: 6,
+  mknod: 8,
   mkdir: 9,
   unlink: 10,
   rmdir: 11,
   rename: 12,
+  link: 13,
   open: 14,
   read: 15,
   write: 16,
   statfs: 17,
   release: 18,
   fsync: 20,
+  setxattr: 21,
   getxattr: 22,
   listxattr: 23,
+  removexattr: 24,
   flush: 25,
   init: 26,
   opendir: 27,
@@ -28,8 +32,9 @@ export const OP = {
   destroy: 38,
   batchForget: 42,
   fallocate: 43,
+  readdirplus: 44,
+  rename2: 45,
   lseek: 46,
-  statx: 52,
 } as const;
 
 /** Encodes a structure, padded with zeros to `bytes`. A bigint field takes 64 bits, and a number takes 32. */
@@ -54,6 +59,7 @@ export const parseRequest = (message: Buffer) => ({
   unique: message.readBigUInt64LE(8),
   nodeId: message.readBigUInt64LE(16),
   uid: message.readUInt32LE(24),
+  gid: message.readUInt32LE(28),
   body: message.subarray(40),
 });
 export type Request = ReturnType<typeof parseRequest>;

@@ -133,8 +133,7 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     const socket = join(cluster.dataDir(1), 'live.sock');
     const { pid } = listProcesses().find((one) => argumentsOf(one.pid).includes(socket)) ?? expect.unreachable();
     process.kill(pid, 'SIGKILL');
-    await untilConnected(false);
-    await untilConnected(true);
+    await until('it works again', WAIT_MS, () => fs.readdir(inbox).catch(() => undefined));
     expect(liveMounts().filter((path) => path === inbox)).toHaveLength(1);
     await sh('seq 50000 >numbers; for i in $(seq 40); do cp numbers many/$i & done; wait', { cwd: inbox });
     expect(await inTask('cd data; for i in $(seq 40); do cmp numbers many/$i; done; echo same')).toBe('same\n');

@@ -1,22 +1,12 @@
-import { closeSync, existsSync, openSync, readdirSync, readSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { readdirSync } from 'node:fs';
+import { basename, join } from 'node:path';
 import { hasErrno } from '#model/errors.ts';
 import { mayHangAt } from '#features/applications/host-access/client.ts';
+import { NAMES, sqliteVersion } from './database-files.ts';
 
 const MAX_EXAMINED = 1000;
-const SQLITE = Buffer.from('SQLite format 3\0');
-/** Files of SQLite, PostgreSQL, MySQL, MongoDB, Redis, LMDB, LevelDB and their like. */
-const NAMES = /\.(db|sqlite3?|rdb|aof|mdb|ibd|wt|bolt)$|^(PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+)$/;
 
-/** Returns byte 18 of an SQLite header: 1 with a rollback journal, 2 with a write-ahead log. Returns undefined for other files. */
-function sqliteVersion(path: string): number | undefined {
-  const [head, fd] = [Buffer.alloc(19), openSync(path, 'r')];
-  try {
-    return readSync(fd, head) >= SQLITE.length && head.indexOf(SQLITE) === 0 ? head[18] : undefined;
-  } finally {
-    closeSync(fd);
-  }
-}
+export { isPartOfDatabase } from './database-files.ts';
 
 /** A folder with a database should not become a live folder, because file locks would not reach the application. */
 export const holdsDatabase = (root: string): boolean =>
@@ -40,17 +30,5 @@ function holdsFile(root: string, matches: (path: string) => boolean): boolean {
       // A database server usually closes its directory to other users.
       if (hasErrno(error, 'EACCES')) return true;
     }
-  return false;
-}
-
-/** Each of these files marks the data directory of a database server. */
-const MARKERS = ['PG_VERSION', 'ibdata1', 'WiredTiger'];
-
-/** Judges a path below `root` by its name and its parent directories. A server's `.conf` files do not count as data. */
-export function isPartOfDatabase(path: string, root: string): boolean {
-  if (NAMES.test(basename(path).replace(/(-wal|-shm|-journal|\.manifest)$/, '')) || basename(path) === 'appendonlydir')
-    return true;
-  for (let above = path; !path.endsWith('.conf') && above.length > dirname(root).length; above = dirname(above))
-    if (MARKERS.some((name) => existsSync(join(above, name)))) return true;
   return false;
 }

@@ -2,11 +2,14 @@ import { hash } from 'node:crypto';
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
+import type { Handover, TcpAddress } from '#ports/fast-route.ts';
 
-export const METHOD_SERVE = 'live-folder.serve';
-/** Each folder holds a peer stream, and half of the peer's streams must stay free for transfers. */
-export const MAX_FOLDERS = 16;
-/** The files in the data directory: the list of this machine's folders, and the mount process's two sockets. */
+export const METHOD_SERVE = 'live-folder.open';
+/** An unused folder costs a mount and a descriptor. */
+export const MAX_FOLDERS = 1024;
+/** How long a request waits while the task restarts or fails over. */
+export const CONNECT_MS = 20_000;
+/** The files in the data directory: the list of this machine's folders, and the sockets of the mount process and of the agent. */
 export const FILES = { list: 'live-folders.json', control: 'live.sock', data: 'folders.sock' } as const;
 
 /** Marks the directory below the mount of a bind. */
@@ -97,12 +100,47 @@ export interface MountStatus {
   readonly errors: Readonly<Record<string, string>>;
 }
 
-/** The argument of a file server. */
+/** How to reach a file server: the credentials for TLS, in hex, and the fast port. */
+export const Offer = Type.Object({
+  identity: Type.String({ maxLength: 64 }),
+  key: Type.String({ maxLength: 64 }),
+  port: Type.Integer(),
+});
+export type Offer = Static<typeof Offer>;
+
+/** The first message of the mount process on a connection to its agent. */
+export interface MountQuestion {
+  readonly directory: string;
+  /** The name of a file that is about to be deleted. Without one, the mount asks for a file server. */
+  readonly deletion?: string;
+}
+/** After `local`, the socket leads to the server. After `remote` without an address, it does so through TLS. */
+export type MountAnswer =
+  | { readonly type: 'waiting' }
+  | { readonly type: 'local' }
+  | { readonly type: 'remote'; readonly identity: string; readonly key: string; readonly address?: TcpAddress };
+
+/** Between an agent and a file server. `socket` comes with the socket of a local mount. */
+export type ToServer =
+  | { readonly type: 'open'; readonly config: ServerConfig; readonly identity: string; readonly key: string }
+  | { readonly type: 'take'; readonly handover: Handover }
+  | { readonly type: 'socket' | 'permit' | 'close' };
+export type FromServer =
+  | { readonly type: 'opened' }
+  | { readonly type: 'taken'; readonly isTaken: boolean }
+  | { readonly type: 'ask'; readonly isChange: boolean }
+  | { readonly type: 'closed'; readonly problem?: string };
+
+/** What a file server serves. */
 export interface ServerConfig {
   /** The volume's directory, and the names that lead from there to the folder. */
   readonly volume: string;
   readonly names: readonly string[];
-  readonly access: Access;
-  /** The owner of new files. By default, a new file gets the owner of its directory. */
+  readonly isReadOnly?: boolean;
+  /** The folder stands for a bind, so its users own what they create, and may change owners. */
+  readonly hasRealOwners?: boolean;
+  /** An application is running, so the files of its databases may not be changed. */
+  readonly protectsDatabases?: boolean;
+  /** Without real owners, the owner of new files. By default, a new file gets the owner of its directory. */
   readonly user?: { readonly uid: number; readonly gid: number } | undefined;
 }

@@ -89,7 +89,11 @@ export function createLiveFolderService(
     },
     routes: (app, api) => {
       const [answer, querystring] = [itemsOf(FolderView), DirectoryQuery];
-      app.get('/live-folders', route('viewer', "The live folders of this peer's machine", answer), list);
+      app.get('/live-folders', route('viewer', "The live folders of this peer's machine", answer), async () => {
+        if (folders !== undefined)
+          await folders.then(() => import('./service/relay.ts')).then(({ checkRelays }) => checkRelays(ctx));
+        return await list();
+      });
       app.get(
         '/live-folders/check',
         route('admin', 'Fail unless a directory may become a live folder', answer, { querystring: CheckQuery }),
@@ -122,9 +126,9 @@ export function createLiveFolderService(
         },
       );
     },
-    onStream: (_from, method, ...rest) =>
+    onStream: (from, method, ...rest) =>
       method === METHOD_SERVE
-        ? import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, withDataRoot, ...rest))
+        ? import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, withDataRoot, from, ...rest))
         : undefined,
     start: async (api) => {
       started.resolve(api);

@@ -1,83 +1,274 @@
-import { constants, fstatSync } from 'node:fs';
-import type { Socket } from 'node:net';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { constants as os } from 'node:os';
 import { FuseChannel } from '#adapters/host/fuse-channel.ts';
-import { frame } from '#model/framing.ts';
-import type { Folder } from '../model.ts';
+import { threadOf } from '#adapters/host/fuse-messages.ts';
+import { LIVE_FOLDER_TYPE, readMounts } from '#adapters/host/mounts.ts';
+import { CONNECT_MS, type Folder } from '../model.ts';
+import { announceDeletion, type Connection, connectToServer } from './connect.ts';
 import { mountLocked, pageBytes } from './mount-point.ts';
 import * as fuse from './protocol.ts';
+import { type Outgoing, Translator } from './translator.ts';
 
+const { OP } = fuse;
+const { EINTR, EIO, ENOTCONN } = os.errno;
 /** A connection is closed once requests have waited this long without any reply. */
 const STALL_MS = 60_000;
-const INIT = fuse.initReply(pageBytes());
+/** A connection without open files is closed after this time without requests. */
+const IDLE_MS = 5000;
+/** How long the root's attributes and `statfs` wait for a connection. */
+const FALLBACK_MS = 2000;
+/** The timer runs only while there is a connection or a request. */
+const TICK_MS = 200;
+const MAX_ATTEMPTS = 3;
+const MAX_PIPELINED_BYTES = 8 * fuse.MAX_DATA_BYTES;
+/** SIGHUP, SIGINT, SIGQUIT, SIGKILL and SIGTERM. */
+const ENDING_SIGNALS = 0x4107;
 
-/** The FUSE device of one mount. It forwards the kernel's requests to a connection, and fails them while it has no connection. */
+interface Call {
+  readonly request: fuse.Request;
+  readonly message: Buffer;
+  readonly since: number;
+  /** Set while a server has the request. */
+  sent?: Outgoing | undefined;
+  /** The agent must hear of a deletion first. */
+  deletion?: 'unannounced' | 'announcing' | undefined;
+  attempts: number;
+  isInterrupted: boolean;
+  /** The kernel has its reply. */
+  isAnswered: boolean;
+}
+
+/**
+ * The kernel reports every signal that has a handler, and only the first. But programs do not expect EINTR from a file, so only a
+ * signal that asks the program to end counts. Undefined if the thread cannot be seen.
+ */
+function isAskedToEnd(thread: number): boolean | undefined {
+  try {
+    const status = readFileSync(`/proc/${thread}/status`, 'latin1');
+    const mask = (name: string): number =>
+      Number.parseInt(new RegExp(`${name}:\\s*\\w*(\\w{4})`).exec(status)?.[1] ?? '', 16);
+    return ((mask('SigPnd') | mask('ShdPnd')) & ~mask('SigBlk') & ENDING_SIGNALS) !== 0;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The FUSE device of one mount. It connects to a file server when the kernel has requests, and lets go when it has had none for a while. */
 export class Device {
+  readonly folder: Folder;
   isClosed = false;
-  readonly #folder: Folder;
+  readonly #agentPath: string;
+  readonly #onConnecting: () => void;
   readonly #channel: FuseChannel;
-  readonly #pending = new Set<bigint>();
-  readonly #stall = setTimeout(() => this.#pending.size > 0 && this.#disconnect(), STALL_MS).unref();
-  #socket: Socket | undefined;
+  readonly #translator: Translator;
+  readonly #calls = new Map<bigint, Call>();
+  /** Set while connecting and while connected. */
+  #attempt: AbortController | undefined;
+  #connection: Connection | undefined;
+  #isTaskAway = false;
+  #activeAt = 0;
+  #sentBytes = 0;
+  #hasReadahead = false;
+  #timer: NodeJS.Timeout | undefined;
 
-  constructor(folder: Folder) {
-    this.#folder = folder;
+  constructor(folder: Folder, agentPath: string, onConnecting: () => void) {
+    this.folder = folder;
+    this.#agentPath = agentPath;
+    this.#onConnecting = onConnecting;
+    this.#translator = new Translator(folder, (message) => this.#channel.send(message));
     this.#channel = new FuseChannel({
       mount: (fd) => mountLocked(folder, fd),
-      onRequest: (message) => this.#onRequest(message),
+      onRequest: (message) => this.#onRequest(Buffer.from(message)),
       onEnd: () => this.close(),
     });
   }
 
-  /** Replaces the present connection by `socket`, and resolves when the new connection has ended. */
-  async serve(socket: Socket, replies: AsyncIterable<Buffer>): Promise<void> {
-    this.#disconnect();
-    this.#socket = socket;
-    socket.write(frame(new Uint8Array(0)));
-    try {
-      for await (const reply of replies) {
-        this.#stall.refresh();
-        if (this.#pending.delete(reply.readBigUInt64LE(8))) this.#channel.send(reply);
-      }
-    } finally {
-      if (this.#socket === socket) this.#disconnect();
-    }
+  /** How long the connection has been unused. 0 if it is in use, or there is none. */
+  idleMs(): number {
+    const isIdle = this.#connection !== undefined && this.#calls.size === 0 && !this.#translator.hasOpenFiles();
+    return isIdle ? performance.now() - this.#activeAt : 0;
+  }
+
+  /** Closes an idle connection. */
+  rest(): void {
+    this.#disconnect(false);
+    this.#translator.prune();
   }
 
   /** Closes the device. The directory stays mounted, and every system call on it fails. */
   close(): void {
     if (this.isClosed) return;
+    this.#disconnect(false);
     this.isClosed = true;
-    this.#disconnect();
     this.#channel.close();
-  }
-
-  #disconnect(): void {
-    this.#socket?.destroy();
-    this.#socket = undefined;
-    for (const unique of this.#pending) this.#channel.send(fuse.reply(unique, os.errno.EIO));
-    this.#pending.clear();
   }
 
   #onRequest(message: Buffer): void {
     const request = fuse.parseRequest(message);
     const { opcode, unique } = request;
-    if (opcode === fuse.OP.interrupt) return;
-    if (opcode === fuse.OP.init) this.#channel.send(fuse.reply(unique, 0, INIT));
-    // After ENOSYS, the kernel sends getattr instead of statx.
-    else if (opcode === fuse.OP.statx) this.#channel.send(fuse.reply(unique, os.errno.ENOSYS));
-    else if (this.#socket !== undefined) {
-      if (this.#pending.size === 0) this.#stall.refresh();
-      if (fuse.needsReply(request)) this.#pending.add(unique);
-      this.#socket.write(frame(message));
-    } else if (opcode === fuse.OP.getattr && request.nodeId === fuse.ROOT_ID) {
-      // The root has attributes even without a connection, so that its parent directory can be listed.
-      const { access } = this.#folder;
-      const root = fuse.attributes(fstatSync(this.#channel.fd, { bigint: true }), {
-        ...access,
-        mode: constants.S_IFDIR | access.mode,
-      });
-      this.#channel.send(fuse.reply(unique, 0, fuse.struct(16), root));
-    } else if (fuse.needsReply(request)) this.#channel.send(fuse.reply(unique, os.errno.ENOTCONN));
+    if (opcode === OP.forget || opcode === OP.batchForget) this.#translator.forget(request);
+    else if (opcode === OP.init)
+      this.#channel.send(fuse.reply(unique, 0, fuse.initReply(pageBytes(), this.folder.volume !== undefined)));
+    else if (opcode === OP.interrupt) {
+      const call = this.#calls.get(request.body.readBigUInt64LE(0));
+      if (call !== undefined) call.isInterrupted = true;
+    } else {
+      const call: Call = {
+        request,
+        message,
+        since: performance.now(),
+        attempts: 0,
+        isInterrupted: false,
+        isAnswered: false,
+      };
+      if (opcode === OP.unlink || opcode === OP.rmdir) call.deletion = 'unannounced';
+      if (this.#calls.size === 0) this.#activeAt = call.since;
+      this.#calls.set(unique, call);
+      this.#dispatch(call);
+    }
+  }
+
+  #dispatch(call: Call): void {
+    const { request } = call;
+    const reply =
+      this.#translator.answerAlone(request, this.#connection !== undefined) ??
+      (this.#isTaskAway ? this.#translator.fallbackFor(request) : undefined);
+    if (reply !== undefined) return this.#settle(call, reply);
+    this.#timer ??= setInterval(() => this.#tick(), TICK_MS);
+    if (this.#attempt === undefined) void this.#run();
+    else if (this.#connection === undefined || call.deletion === 'announcing') return;
+    else if (call.deletion === 'unannounced') void this.#announce(call);
+    else this.#send(call, this.#connection);
+  }
+
+  async #announce(call: Call): Promise<void> {
+    const deletion = Buffer.from(fuse.namesOf(call.request)[0] ?? '', 'latin1').toString();
+    call.deletion = 'announcing';
+    await announceDeletion(this.#agentPath, { directory: this.folder.directory, deletion });
+    call.deletion = undefined;
+    if (!call.isAnswered) this.#dispatch(call);
+  }
+
+  #send(call: Call, { socket }: Connection): void {
+    const outgoing = this.#translator.prepare(call.request, this.#sentBytes < MAX_PIPELINED_BYTES);
+    if (typeof outgoing === 'number') return this.#settle(call, fuse.reply(call.request.unique, outgoing));
+    call.sent = outgoing;
+    this.#sentBytes += call.message.length;
+    if (outgoing.early !== undefined) this.#answer(call, outgoing.early);
+    fuse.sendRequest(socket, call.message, outgoing.context);
+  }
+
+  #answer(call: Call, reply: Buffer): void {
+    if (!call.isAnswered) this.#channel.send(reply);
+    call.isAnswered = true;
+  }
+
+  #settle(call: Call, reply: Buffer): void {
+    this.#calls.delete(call.request.unique);
+    this.#answer(call, reply);
+  }
+
+  #onReply(answer: Buffer, { socket }: Connection): void {
+    const call = this.#calls.get(answer.readBigUInt64LE(8));
+    const sent = call?.sent;
+    if (call === undefined || sent === undefined) return;
+    this.#activeAt = performance.now();
+    this.#sentBytes -= call.message.length;
+    call.sent = undefined;
+    // The server closes the connection next, and the request then waits for another.
+    if (answer.readInt32LE(4) === -fuse.ERESTART) return;
+    const { opcode, unique } = call.request;
+    const isAbandoned = call.isAnswered && sent.early === undefined;
+    this.#settle(call, isAbandoned ? answer : sent.finish(answer));
+    // The kernel does not know of the file that the server has opened.
+    if (isAbandoned && (opcode === OP.open || opcode === OP.create))
+      fuse.sendRequest(socket, fuse.struct(40, 40, OP.release, unique), sent.context);
+  }
+
+  /** Connects, and passes replies on until the connection ends. */
+  async #run(): Promise<void> {
+    const attempt = new AbortController();
+    this.#attempt = attempt;
+    this.#activeAt = performance.now();
+    this.#onConnecting();
+    const connection = await connectToServer(this.#agentPath, this.folder.directory, attempt.signal, () => {
+      this.#isTaskAway = true;
+      this.#dispatchAll();
+    });
+    if (attempt.signal.aborted) return;
+    if (typeof connection === 'string') return this.#disconnect(connection === 'lost');
+    this.#connection = connection;
+    this.#isTaskAway = false;
+    this.#activeAt = performance.now();
+    this.#translator.onConnected(connection.rootIdentity);
+    this.#raiseReadahead();
+    this.#dispatchAll();
+    try {
+      for await (const answer of connection.replies) if (!attempt.signal.aborted) this.#onReply(answer, connection);
+    } catch {
+      // A connection that breaks is handled like one that ends.
+    }
+    if (!attempt.signal.aborted) this.#disconnect(true);
+  }
+
+  #dispatchAll(): void {
+    for (const call of [...this.#calls.values()]) this.#dispatch(call);
+  }
+
+  /** With `mayRepeat`, requests that cannot have changed anything go to the next connection. All others fail. */
+  #disconnect(mayRepeat: boolean): void {
+    this.#attempt?.abort();
+    this.#connection?.socket.destroy();
+    this.#attempt = undefined;
+    this.#connection = undefined;
+    this.#isTaskAway = false;
+    this.#sentBytes = 0;
+    this.#translator.onDisconnected();
+    for (const call of this.#calls.values()) {
+      const { request, sent } = call;
+      call.sent = undefined;
+      if (mayRepeat && !call.isAnswered && ++call.attempts < MAX_ATTEMPTS && !(sent && fuse.isChange(request)))
+        continue;
+      this.#settle(call, this.#translator.fallbackFor(request) ?? fuse.reply(request.unique, sent ? EIO : ENOTCONN));
+    }
+    this.#dispatchAll();
+  }
+
+  #tick(): void {
+    const now = performance.now();
+    for (const call of this.#calls.values())
+      if (!call.isAnswered && now - call.since >= TICK_MS) this.#check(call, now);
+    if (this.#attempt === undefined) {
+      clearInterval(this.#timer);
+      this.#timer = undefined;
+    } else if (this.idleMs() > IDLE_MS) this.rest();
+    else if (this.#connection === undefined) {
+      // The agent gives up before that, unless it hangs.
+      if (now - this.#activeAt > CONNECT_MS * 1.5) this.#disconnect(false);
+    } else if (this.#calls.size > 0 && now - this.#activeAt > STALL_MS) this.#disconnect(false);
+  }
+
+  /** Ends the wait of a request that should wait no longer. A program that is being killed closes its files without an interrupt. */
+  #check(call: Call, now: number): void {
+    const { request, isInterrupted } = call;
+    const isEnding =
+      (isInterrupted || request.opcode === OP.flush) && (isAskedToEnd(threadOf(call.message)) ?? isInterrupted);
+    const fallback = now - call.since > FALLBACK_MS ? this.#translator.fallbackFor(request) : undefined;
+    if (!isEnding && fallback === undefined) return;
+    this.#translator.onAbandoned(request);
+    this.#answer(call, fallback ?? fuse.reply(request.unique, EINTR));
+    if (call.sent === undefined) this.#calls.delete(request.unique);
+  }
+
+  /** The kernel takes a server's limit only if it is lower than its own, which is 128 KiB. */
+  #raiseReadahead(): void {
+    if (this.#hasReadahead) return;
+    this.#hasReadahead = true;
+    const mount = readMounts().find(({ point, type }) => point === this.folder.directory && type === LIVE_FOLDER_TYPE);
+    try {
+      writeFileSync(`/sys/class/bdi/${mount?.device}/read_ahead_kb`, String(fuse.READAHEAD_BYTES / 1024));
+    } catch {
+      // Reads are slower where /sys is read-only.
+    }
   }
 }

@@ -1,231 +1,374 @@
 import * as fs from 'node:fs';
 import { constants } from 'node:os';
 import type { ServerConfig } from '../model.ts';
-import { closing, failure, type Node, Nodes, pathOf } from './nodes.ts';
-import { attributes, MAX_DATA_BYTES, OP, type Request, reply, struct } from './protocol.ts';
+import { closing, expectName, failure, pathOf } from './nodes.ts';
+import {
+  type Context,
+  ERESTART,
+  HEADER_BYTES,
+  isChange,
+  MAX_DATA_BYTES,
+  namesAt,
+  namesOf,
+  OP,
+  opensForWriting,
+  type Place,
+  type Request,
+  struct,
+} from './protocol.ts';
+import { AT_FDCWD, entryOf, libc, listEntries, procPath, statEntry } from './system-calls.ts';
+import { typeOf, Volume } from './volume.ts';
 
-// Carries out FUSE requests on a directory of a volume, one at a time. The replies let the kernel cache nothing.
+// Carries out FUSE requests on a directory of a volume, one at a time. The kernel of the folder's machine has checked the permissions.
 
-const { O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_SYNC, O_TRUNC, O_WRONLY, S_IFDIR } = fs.constants;
+const { O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL, O_RDWR, O_SYNC, O_TRUNC, O_WRONLY } = fs.constants;
+const { S_IFDIR, S_IFIFO, S_IFLNK, S_IFMT, S_IFREG, S_IFSOCK } = fs.constants;
 /** Only these flags are passed on. They have the same values on every architecture. */
 const OPEN_FLAGS = O_WRONLY | O_RDWR | O_APPEND | O_TRUNC | O_SYNC;
-const FOPEN_DIRECT_IO = 1;
 /** Bits of `fuse_setattr_in.valid`. */
-const SET = { mode: 1, size: 8, atime: 16, mtime: 32 };
-const UNKNOWN_INODE = 0xffff_ffffn;
-/** Values of `d_type`. No special file can be opened, so all appear as pipes. */
-const DT = { special: 1, directory: 4, file: 8, link: 10 };
-const BIG = { bigint: true } as const;
+const SET = { mode: 1, uid: 2, gid: 4, size: 8, atime: 16, mtime: 32, atimeNow: 128, mtimeNow: 256 };
+const UTIME_NOW = 0x3fff_ffffn;
+const UTIME_OMIT = 0x3fff_fffen;
+const S_ISGID = 0o2000;
+const AT_SYMLINK_FOLLOW = 0x400;
+const RENAME_NOREPLACE_EXCHANGE = 3;
+const WRITE_KILL_SUIDGID = 4;
+const SYNC_FILE_RANGE_WRITE = 2;
+/** Writeback starts after this many bytes, so that `close` has little left to wait for. */
+const WRITEBACK_BYTES = 8 * MAX_DATA_BYTES;
+const MAX_XATTR_BYTES = 64 * 1024;
 
-type Handler = ((request: Request, node: Node) => Buffer[]) | ((request: Request, node: Node) => void);
-const namesAt = (body: Buffer, at: number): string[] => body.toString('latin1', at).split('\0');
-const numberAt = (body: Buffer, at: number): number => Number(body.readBigInt64LE(at));
-const syncDirectory = (fd: number): void => closing(fs.openSync(pathOf(fd), fs.constants.O_DIRECTORY), fs.fsyncSync);
+interface OpenFile {
+  readonly fd: number;
+  isChanged: boolean;
+  unsyncedBytes: number;
+  /** A write has failed after its writer was answered. */
+  error?: unknown;
+}
 
-/** Returns the function that answers a request. Throws unless the configured path is a directory. */
-export function openFileSystem(config: ServerConfig): (request: Request) => Buffer {
-  const nodes = new Nodes(config);
-  const files = new Map<bigint, { readonly fd: number; readonly node: Node; isChanged: boolean }>();
-  const listings = new Map<bigint, readonly Listed[]>();
-  if (!nodes.with(nodes.root, (fd) => fs.fstatSync(fd).isDirectory())) throw failure('ENOTDIR');
+type Handler = ((request: Request, context: Context) => Buffer[]) | ((request: Request, context: Context) => void);
+const syncDirectory = (fd: number): void => closing(fs.openSync(pathOf(fd), O_DIRECTORY), fs.fsyncSync);
 
-  function attributesOf(node: Node, stats: fs.BigIntStats): Buffer {
-    const { uid, gid, mode } = config.access;
-    const shown = node === nodes.root ? S_IFDIR | mode : Number(stats.mode);
-    return attributes(stats, { uid: node.creator || uid, gid, mode: shown });
+export class FileSystem {
+  readonly rootIdentity: string;
+  readonly #config: ServerConfig;
+  readonly #volume: Volume;
+  readonly #files = new Map<number | undefined, OpenFile>();
+
+  /** Throws unless the configured path is a directory. */
+  constructor(config: ServerConfig) {
+    this.#config = config;
+    this.#volume = new Volume(config);
+    this.rootIdentity = this.#volume.rootIdentity;
   }
 
-  /** Encodes a `fuse_entry_out`. */
-  const entryOf = (node: Node, stats: fs.BigIntStats): Buffer[] => [struct(40, node.id), attributesOf(node, stats)];
-  /** Replies with a `fuse_attr_out`. */
-  const getattr: Handler = (_, node) => [
-    struct(16),
-    nodes.with(node, (fd) => attributesOf(node, fs.fstatSync(fd, BIG))),
-  ];
+  /** Returns the parts of the reply. */
+  answer(request: Request, context: Context): [header: Buffer, ...body: Buffer[]] {
+    try {
+      const handler = this.#handlers[request.opcode];
+      if (handler === undefined) throw failure('ENOSYS');
+      if (this.#config.isReadOnly && request.opcode !== OP.fsync && isChange(request)) throw failure('EROFS');
+      const body = handler(request, context) ?? [];
+      const bytes = body.reduce((sum, { length }) => sum + length, HEADER_BYTES);
+      return [struct(HEADER_BYTES, bytes, 0, request.unique), ...body];
+    } catch (error) {
+      const { code } = error as { code: keyof typeof constants.errno | 'ERESTART' };
+      const errno = code === 'ERESTART' ? ERESTART : (constants.errno[code] ?? constants.errno.EIO);
+      return [struct(HEADER_BYTES, HEADER_BYTES, -errno, request.unique)];
+    }
+  }
 
-  function ownerIn(directory: number): [uid: number, gid: number] {
-    const { uid, gid } = process.getuid?.() === 0 ? (config.user ?? fs.fstatSync(directory)) : { uid: -1, gid: -1 };
-    return [uid, gid];
+  close(): void {
+    for (const { fd } of this.#files.values()) fs.closeSync(fd);
+    this.#files.clear();
+  }
+
+  /** Prefers an open file, which stays valid after a rename or a deletion. */
+  #withTarget<T>({ target, handle }: Context, work: (fd: number) => T): T {
+    const file = this.#files.get(handle);
+    return file === undefined ? this.#volume.with(target, work) : work(file.fd);
+  }
+
+  #changeTarget<T>(context: Context, work: (fd: number) => T): T {
+    return this.#withTarget(context, (fd) => {
+      this.#volume.expectChangeable(context.target.names, fd);
+      return work(fd);
+    });
   }
 
   /** Changes a name in a directory, durably. */
-  const change = <T>(parent: Node, name: string, work: (path: Buffer, directory: number) => T): T =>
-    nodes.with(parent, (directory) => {
-      const result = work(pathOf(directory, name), directory);
+  #changeName<T>(parent: Place, name: string, work: (directory: number) => T): T {
+    return this.#volume.with(parent, (directory) => {
+      this.#volume.expectNameChangeable(parent, directory, expectName(name));
+      const result = work(directory);
       syncDirectory(directory);
       return result;
     });
-
-  const make = ({ uid }: Request, parent: Node, name: string, create: (path: Buffer) => void): Buffer[] =>
-    change(parent, name, (path, directory) => {
-      create(path);
-      fs.lchownSync(path, ...ownerIn(directory));
-      const stats = fs.lstatSync(path, BIG);
-      return entryOf(Object.assign(nodes.see(parent, name, stats), { creator: uid }), stats);
-    });
-
-  /** Registers an open file, and encodes its `fuse_open_out`. */
-  function handleOf(node: Node, fd: number, isChanged: boolean): Buffer {
-    const id = nodes.newId();
-    files.set(id, { fd, node, isChanged });
-    node.fds.add(fd);
-    return struct(16, id, FOPEN_DIRECT_IO);
   }
 
-  /** A file that an earlier server opened may have lost writes, so it is never opened again silently. */
-  function fileOf({ body }: Request) {
-    const file = files.get(body.readBigUInt64LE(0));
-    if (file === undefined) throw failure('EIO');
+  #ownerIn(directory: number, { uid, gid }: Request): [uid: number, gid: number] {
+    if (process.getuid?.() !== 0) return [-1, -1];
+    const parent = fs.fstatSync(directory);
+    if (this.#config.hasRealOwners) return [uid, parent.mode & S_ISGID ? parent.gid : gid];
+    const owner = this.#config.user ?? parent;
+    return [owner.uid, owner.gid];
+  }
+
+  #make(request: Request, parent: Place, create: (directory: number, name: string) => unknown): Buffer[] {
+    const [name = ''] = namesOf(request);
+    return this.#changeName(parent, name, (directory) => {
+      create(directory, name);
+      fs.lchownSync(pathOf(directory, name), ...this.#ownerIn(directory, request));
+      const entry = entryOf(directory, name);
+      this.#volume.noteCreated(entry);
+      return [entry];
+    });
+  }
+
+  #open({ target, handle }: Context, flags: number): OpenFile {
+    return this.#volume.with(target, (fd) => {
+      if (typeOf(statEntry(fd)) !== S_IFREG) throw failure('EACCES');
+      if (opensForWriting(flags)) this.#volume.expectChangeable(target.names, fd);
+      return this.#register(handle, fs.openSync(pathOf(fd), flags & OPEN_FLAGS), (flags & O_TRUNC) !== 0);
+    });
+  }
+
+  #register(handle: number | undefined, fd: number, isChanged: boolean): OpenFile {
+    const file = { fd, isChanged, unsyncedBytes: 0 };
+    this.#files.set(handle, file);
     return file;
   }
 
-  const handlers: Record<number, Handler> = {
-    [OP.getattr]: getattr,
-    [OP.lookup]: ({ body }, parent) => {
-      const [name = ''] = namesAt(body, 0);
-      const stats = nodes.with(parent, (fd) => fs.lstatSync(pathOf(fd, name), BIG));
-      return entryOf(nodes.see(parent, name, stats), stats);
-    },
-    // The folder shows mapped owners, so a change of owner is ignored.
-    [OP.setattr]: (request, node) => {
-      const { body } = request;
-      const has = (bit: number): boolean => (body.readUInt32LE(0) & bit) !== 0;
-      const timeAt = (seconds: number, nanos: number) => numberAt(body, seconds) + body.readUInt32LE(nanos) / 1e9;
-      nodes.with(node, (fd) => {
-        const [path, stats] = [pathOf(fd), fs.fstatSync(fd)];
-        if (!stats.isFile() && !stats.isDirectory()) return;
-        if (has(SET.mode) && node !== nodes.root)
-          fs.chmodSync(path, body.readUInt32LE(68) & (stats.isFile() ? 0o777 : 0o3777));
-        if (has(SET.size))
-          closing(fs.openSync(path, O_WRONLY), (file) => {
-            fs.ftruncateSync(file, numberAt(body, 16));
-            fs.fsyncSync(file);
-          });
-        if (has(SET.atime | SET.mtime))
-          fs.utimesSync(
-            path,
-            has(SET.atime) ? timeAt(32, 56) : stats.atime,
-            has(SET.mtime) ? timeAt(40, 60) : stats.mtime,
-          );
-      });
-      return getattr(request, node);
-    },
-    [OP.readlink]: (_, { place }) => {
-      if (place === undefined) throw failure('EINVAL');
-      return [nodes.with(place.parent, (fd) => fs.readlinkSync(pathOf(fd, place.name), 'buffer'))];
-    },
-    [OP.symlink]: (request, parent) => {
-      const [name = '', target = ''] = namesAt(request.body, 0);
-      return make(request, parent, name, (path) => fs.symlinkSync(Buffer.from(target, 'latin1'), path));
-    },
-    [OP.mkdir]: (request, parent) => {
-      const [name = ''] = namesAt(request.body, 8);
-      return make(request, parent, name, (path) => fs.mkdirSync(path, request.body.readUInt32LE(0) & 0o1777));
-    },
-    [OP.unlink]: ({ body }, parent) => change(parent, namesAt(body, 0)[0] ?? '', (path) => fs.unlinkSync(path)),
-    [OP.rmdir]: ({ body }, parent) => change(parent, namesAt(body, 0)[0] ?? '', (path) => fs.rmdirSync(path)),
-    [OP.rename]: ({ body }, parent) => {
-      const [[from = '', to = ''], target] = [namesAt(body, 8), nodes.get(body.readBigUInt64LE(0))];
-      nodes.with(parent, (fd) => {
-        const stats = fs.lstatSync(pathOf(fd, from), BIG);
-        change(target, to, (path) => fs.renameSync(pathOf(fd, from), path));
-        nodes.see(target, to, stats, 0n);
-      });
-    },
-    [OP.create]: ({ body, uid }, parent) =>
-      nodes.with(parent, (directory) => {
-        const [name = ''] = namesAt(body, 16);
-        const flags = (body.readUInt32LE(0) & OPEN_FLAGS) | O_CREAT | O_EXCL;
-        const fd = fs.openSync(pathOf(directory, name), flags, body.readUInt32LE(4) & 0o777);
-        fs.fchownSync(fd, ...ownerIn(directory));
-        const stats = fs.fstatSync(fd, BIG);
-        const node = Object.assign(nodes.see(parent, name, stats), { creator: uid });
-        return [...entryOf(node, stats), handleOf(node, fd, true)];
-      }),
-    [OP.open]: ({ body }, node) =>
-      nodes.with(node, (fd) => {
-        if (!fs.fstatSync(fd).isFile()) throw failure('EACCES');
-        const flags = body.readUInt32LE(0) & OPEN_FLAGS;
-        return [handleOf(node, fs.openSync(pathOf(fd), flags), (flags & O_TRUNC) !== 0)];
-      }),
-    [OP.read]: (request) => {
-      const data = Buffer.allocUnsafe(Math.min(request.body.readUInt32LE(16), MAX_DATA_BYTES));
-      return [data.subarray(0, fs.readSync(fileOf(request).fd, data, 0, data.length, numberAt(request.body, 8)))];
-    },
-    [OP.write]: (request) => {
-      const [file, { body }] = [fileOf(request), request];
-      file.isChanged = true;
-      return [struct(8, fs.writeSync(file.fd, body, 40, body.readUInt32LE(16), numberAt(body, 8)))];
-    },
-    [OP.fsync]: (request) => fs.fsyncSync(fileOf(request).fd),
-    // The kernel sends flush for every close(). The file is synced, since few programs call fsync before deleting their own copy.
-    [OP.flush]: (request) => {
-      const file = fileOf(request);
-      if (file.isChanged) fs.fsyncSync(file.fd);
-      file.isChanged = false;
-    },
-    [OP.release]: (request) => {
-      const { fd, node } = fileOf(request);
-      files.delete(request.body.readBigUInt64LE(0));
-      node.fds.delete(fd);
-      fs.closeSync(fd);
-    },
-    [OP.opendir]: () => [struct(16, nodes.newId())],
-    [OP.readdir]: ({ body }, node) => {
-      const [handle, offset] = [body.readBigUInt64LE(0), numberAt(body, 8)];
-      if (offset === 0) listings.set(handle, nodes.with(node, list));
-      const names = listings.get(handle);
-      if (names === undefined) throw failure('EIO');
-      return directoryEntries(names, offset, body.readUInt32LE(16));
-    },
-    [OP.releasedir]: ({ body }) => void listings.delete(body.readBigUInt64LE(0)),
-    [OP.statfs]: () => {
-      const { blocks, bfree, bavail, files, ffree, bsize } = fs.statfsSync(config.volume, BIG);
-      return [struct(80, blocks, bfree, bavail, files, ffree, Number(bsize), 255, Number(bsize))];
-    },
-    [OP.forget]: ({ body }, { id }) => nodes.forget(id, body.readBigUInt64LE(0)),
-    [OP.batchForget]: ({ body }) => {
-      for (let at = 8; at < body.length; at += 16) nodes.forget(body.readBigUInt64LE(at), body.readBigUInt64LE(at + 8));
-    },
-  };
-
-  return (request) => {
-    try {
-      const handler = handlers[request.opcode];
-      if (handler === undefined) throw failure('ENOSYS');
-      const node = request.nodeId === 0n ? nodes.root : nodes.get(request.nodeId);
-      return reply(request.unique, 0, ...(handler(request, node) ?? []));
-    } catch (error) {
-      const errno = constants.errno[(error as { code: keyof typeof constants.errno }).code];
-      return reply(request.unique, errno ?? constants.errno.EIO);
-    }
-  };
-}
-
-type Listed = readonly [name: string, type: number];
-
-/** Every entry gets a type. Otherwise Node's `opendir` calls lstat synchronously, and an agent listing the folder deadlocks. */
-function list(directory: number): Listed[] {
-  const typeOf = (entry: fs.Dirent<Buffer>): number =>
-    entry.isDirectory() ? DT.directory : entry.isSymbolicLink() ? DT.link : entry.isFile() ? DT.file : DT.special;
-  const found = fs.readdirSync(pathOf(directory), { encoding: 'buffer', withFileTypes: true });
-  return [
-    ['.', DT.directory],
-    ['..', DT.directory],
-    ...found.map((entry): Listed => [entry.name.toString('latin1'), typeOf(entry)]),
-  ];
-}
-
-/** Encodes as many `fuse_dirent` entries as fit into `maxBytes`. */
-function directoryEntries(names: readonly Listed[], offset: number, maxBytes: number): Buffer[] {
-  const entries: Buffer[] = [];
-  for (let i = offset, bytes = 0; i < names.length; i++) {
-    const [name, type] = names[i] ?? ['', 0];
-    const entry = struct(24 + Math.ceil(name.length / 8) * 8, UNKNOWN_INODE, BigInt(i + 1), name.length, type);
-    entry.write(name, 24, 'latin1');
-    bytes += entry.length;
-    if (bytes > maxBytes) break;
-    entries.push(entry);
+  /** A file that an earlier server opened for writing may have lost writes, so it is never opened again. */
+  #fileOf(context: Context): OpenFile {
+    const file = this.#files.get(context.handle) ?? (context.mayReopen ? this.#open(context, 0) : undefined);
+    if (file === undefined) throw failure('EIO');
+    if (file.error !== undefined) throw file.error;
+    return file;
   }
-  return entries;
+
+  /** File capabilities would raise the rights of a program in the container, and mapped owners have no use for other namespaces. */
+  #showsXattr(name: string): boolean {
+    return this.#config.hasRealOwners ? name !== 'security.capability' : name.startsWith('user.');
+  }
+
+  #setattr({ body }: Request, context: Context): Buffer[] {
+    const has = (bits: number): boolean => (body.readUInt32LE(0) & bits) !== 0;
+    const timeOf = (bit: number, nowBit: number, seconds: number, nanoseconds: number): bigint[] => [
+      body.readBigInt64LE(seconds),
+      has(nowBit) ? UTIME_NOW : has(bit) ? BigInt(body.readUInt32LE(nanoseconds)) : UTIME_OMIT,
+    ];
+    const { hasRealOwners } = this.#config;
+    return this.#changeTarget(context, (fd) => {
+      const path = procPath(fd);
+      const type = typeOf(statEntry(fd));
+      if (has(SET.uid | SET.gid) && hasRealOwners)
+        fs.chownSync(path, has(SET.uid) ? body.readUInt32LE(76) : -1, has(SET.gid) ? body.readUInt32LE(80) : -1);
+      if (has(SET.mode) && type !== S_IFLNK && (hasRealOwners || context.target.names.length > 0))
+        fs.chmodSync(path, body.readUInt32LE(68) & (hasRealOwners ? 0o7777 : type === S_IFDIR ? 0o3777 : 0o777));
+      if (has(SET.size) && type === S_IFREG)
+        closing(fs.openSync(path, O_WRONLY), (file) => {
+          fs.ftruncateSync(file, offsetAt(body, 16));
+          fs.fsyncSync(file);
+        });
+      if (has(SET.atime | SET.mtime)) {
+        const times = [...timeOf(SET.atime, SET.atimeNow, 32, 56), ...timeOf(SET.mtime, SET.mtimeNow, 40, 60)];
+        libc.utimensat(AT_FDCWD, path, struct(32, ...times), 0);
+      }
+      return [entryOf(fd)];
+    });
+  }
+
+  /** Replies with the entries that are now at the new name and, after an exchange, at the old one. */
+  #rename(request: Request, { target, other = target }: Context, flags: number): Buffer[] {
+    const [from = '', to = ''] = namesOf(request);
+    if (flags & ~RENAME_NOREPLACE_EXCHANGE) throw failure('EINVAL');
+    return this.#volume.with(target, (source) => {
+      this.#volume.expectNameChangeable(target, source, expectName(from));
+      return this.#changeName(other, to, (directory) => {
+        const entries = [statEntry(source, from), ...(flags & 2 ? [statEntry(directory, to)] : [])];
+        if (flags === 0) fs.renameSync(pathOf(source, from), pathOf(directory, to));
+        else libc.renameat2(source, from, directory, to, flags);
+        return entries;
+      });
+    });
+  }
+
+  #create(request: Request, { target, handle }: Context): Buffer[] {
+    const { body } = request;
+    const [name = ''] = namesOf(request);
+    const flags = body.readUInt32LE(0);
+    return this.#volume.with(target, (directory) => {
+      // The application was quicker. The kernel then looks the name up again, and opens that file.
+      if (!(flags & O_EXCL) && fs.lstatSync(pathOf(directory, name), { throwIfNoEntry: false }))
+        throw failure('ESTALE');
+      this.#volume.expectNameChangeable(target, directory, name);
+      const mode = withUmask(body.readUInt32LE(4) & 0o777, body.readUInt32LE(8));
+      const fd = fs.openSync(pathOf(directory, name), (flags & OPEN_FLAGS) | O_CREAT | O_EXCL, mode);
+      try {
+        fs.fchownSync(fd, ...this.#ownerIn(directory, request));
+        const entry = entryOf(fd);
+        this.#volume.noteCreated(entry);
+        this.#register(handle, fd, true);
+        return [entry];
+      } catch (error) {
+        fs.closeSync(fd);
+        throw error;
+      }
+    });
+  }
+
+  #write({ body }: Request, context: Context): Buffer[] {
+    const file = this.#fileOf(context);
+    const length = body.readUInt32LE(16);
+    file.isChanged = true;
+    try {
+      if (body.readUInt32LE(20) & WRITE_KILL_SUIDGID) dropSetId(file.fd);
+      for (let done = 0; done < length;)
+        done += fs.writeSync(file.fd, body, 40 + done, length - done, offsetAt(body, 8) + done);
+    } catch (error) {
+      if (context.isAnswered) file.error = error;
+      throw error;
+    }
+    file.unsyncedBytes += length;
+    if (file.unsyncedBytes >= WRITEBACK_BYTES) {
+      libc.syncFileRange(file.fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+      file.unsyncedBytes = 0;
+    }
+    return [struct(8, length)];
+  }
+
+  #sync(context: Context): void {
+    const file = this.#fileOf(context);
+    fs.fsyncSync(file.fd);
+    file.isChanged = false;
+  }
+
+  readonly #handlers: Record<number, Handler> = {
+    [OP.getattr]: (_, context) => [this.#withTarget(context, entryOf)],
+    [OP.lookup]: (request, { target }) => [
+      this.#volume.with(target, (fd) => entryOf(fd, expectName(namesOf(request)[0] ?? ''))),
+    ],
+    [OP.setattr]: (request, context) => this.#setattr(request, context),
+    [OP.readlink]: (_, { target }) => {
+      const text = Buffer.allocUnsafe(4095);
+      const length = this.#volume.with(target, (fd) => libc.readlinkat(fd, '', text, text.length));
+      return [text.subarray(0, length)];
+    },
+    [OP.symlink]: (request, { target }) =>
+      this.#make(request, target, (directory, name) =>
+        fs.symlinkSync(Buffer.from(namesOf(request)[1] ?? '', 'latin1'), pathOf(directory, name)),
+      ),
+    [OP.mkdir]: (request, { target }) => {
+      const mode = withUmask(request.body.readUInt32LE(0) & 0o1777, request.body.readUInt32LE(4));
+      return this.#make(request, target, (directory, name) => fs.mkdirSync(pathOf(directory, name), mode));
+    },
+    [OP.mknod]: (request, { target }) => {
+      const mode = withUmask(request.body.readUInt32LE(0) & (S_IFMT | 0o777), request.body.readUInt32LE(8));
+      if (![S_IFREG, S_IFIFO, S_IFSOCK].includes(mode & S_IFMT)) throw failure('EPERM');
+      return this.#make(request, target, (directory, name) => libc.mknodat(directory, name, mode, 0));
+    },
+    [OP.link]: (request, { target, other = target }) => {
+      const [name = ''] = namesOf(request);
+      return this.#changeTarget({ target: other }, (fd) => {
+        this.#changeName(target, name, (to) => libc.linkat(AT_FDCWD, procPath(fd), to, name, AT_SYMLINK_FOLLOW));
+        return [entryOf(fd)];
+      });
+    },
+    [OP.unlink]: (request, { target }) => {
+      const [name = ''] = namesOf(request);
+      this.#changeName(target, name, (directory) => fs.unlinkSync(pathOf(directory, name)));
+    },
+    [OP.rmdir]: (request, { target }) => {
+      const [name = ''] = namesOf(request);
+      this.#changeName(target, name, (directory) => fs.rmdirSync(pathOf(directory, name)));
+    },
+    [OP.rename]: (request, context) => this.#rename(request, context, 0),
+    [OP.rename2]: (request, context) => this.#rename(request, context, request.body.readUInt32LE(8)),
+    [OP.create]: (request, context) => this.#create(request, context),
+    [OP.open]: ({ body }, context) => [entryOf(this.#open(context, body.readUInt32LE(0)).fd)],
+    [OP.read]: ({ body }, context) => {
+      const data = Buffer.allocUnsafe(Math.min(body.readUInt32LE(16), MAX_DATA_BYTES));
+      return [data.subarray(0, fs.readSync(this.#fileOf(context).fd, data, 0, data.length, offsetAt(body, 8)))];
+    },
+    [OP.write]: (request, context) => this.#write(request, context),
+    [OP.fallocate]: ({ body }, context) => {
+      const file = this.#fileOf(context);
+      file.isChanged = true;
+      libc.fallocate(file.fd, body.readUInt32LE(24), body.readBigInt64LE(8), body.readBigInt64LE(16));
+    },
+    [OP.fsync]: (_, context) => this.#sync(context),
+    // The kernel sends flush for every close(). The file is synced, since few programs call fsync before deleting their own copy.
+    [OP.flush]: (_, context) => this.#sync(context),
+    [OP.release]: (_, { handle }) => {
+      const file = this.#files.get(handle);
+      this.#files.delete(handle);
+      // A memory mapping can be written after its file was closed.
+      if (file !== undefined) closing(file.fd, (fd) => file.isChanged && fs.fsyncSync(fd));
+    },
+    [OP.opendir]: (_, { target }) => [this.#volume.with(target, entryOf)],
+    [OP.readdirplus]: ({ body }, { target }) => [
+      closing(
+        this.#volume.with(target, (fd) => fs.openSync(pathOf(fd), O_DIRECTORY)),
+        (fd) => listEntries(fd, body.readBigInt64LE(8), Math.min(body.readUInt32LE(16), MAX_DATA_BYTES)),
+      ),
+    ],
+    [OP.statfs]: () =>
+      this.#volume.with({ names: [], identity: '' }, (fd) => {
+        const { blocks, bfree, bavail, files, ffree, bsize } = fs.statfsSync(pathOf(fd), { bigint: true });
+        return [struct(80, blocks, bfree, bavail, files, ffree, Number(bsize), 255, Number(bsize))];
+      }),
+    [OP.getxattr]: (request, context) => {
+      const [name = ''] = namesOf(request);
+      if (!this.#showsXattr(name)) throw failure('ENODATA');
+      const value = Buffer.allocUnsafe(MAX_XATTR_BYTES);
+      const length = this.#withTarget(context, (fd) => libc.getxattr(procPath(fd), name, value, value.length));
+      return xattrReply(request, value.subarray(0, length));
+    },
+    [OP.listxattr]: (request, context) => {
+      const list = Buffer.allocUnsafe(MAX_XATTR_BYTES);
+      const length = this.#withTarget(context, (fd) => libc.listxattr(procPath(fd), list, list.length));
+      const shown = namesAt(list.subarray(0, length), 0).filter(
+        (name) => name !== '' && this.#showsXattr(name) && (request.uid === 0 || !name.startsWith('trusted.')),
+      );
+      return xattrReply(request, Buffer.from(shown.map((name) => `${name}\0`).join(''), 'latin1'));
+    },
+    [OP.setxattr]: ({ body }, context) => {
+      const name = body.toString('latin1', 8, body.indexOf(0, 8));
+      const value = body.subarray(8 + name.length + 1);
+      if (!this.#showsXattr(name)) throw failure('ENOTSUP');
+      this.#changeTarget(context, (fd) => libc.setxattr(procPath(fd), name, value, value.length, body.readInt32LE(4)));
+    },
+    [OP.removexattr]: (request, context) => {
+      const [name = ''] = namesOf(request);
+      if (!this.#showsXattr(name)) throw failure('ENODATA');
+      this.#changeTarget(context, (fd) => libc.removexattr(procPath(fd), name));
+    },
+  };
+}
+
+/** Node would take an offset that is too large for "the present position". */
+function offsetAt(body: Buffer, at: number): number {
+  const offset = Number(body.readBigUInt64LE(at));
+  if (!Number.isSafeInteger(offset + MAX_DATA_BYTES)) throw failure('EFBIG');
+  return offset;
+}
+
+/** The volume's file system applies the writer's umask, unless the directory has a default ACL. */
+function withUmask(mode: number, umask: number): number {
+  process.umask(umask & 0o777);
+  return mode;
+}
+
+/** The server's own writes would keep these bits, since it is root. */
+function dropSetId(fd: number): void {
+  const { mode } = fs.fstatSync(fd);
+  if (mode & 0o6000) fs.fchmodSync(fd, mode & 0o1777);
+}
+
+/** A request with a size of 0 asks for the length. */
+function xattrReply({ body }: Request, data: Buffer): Buffer[] {
+  const size = body.readUInt32LE(0);
+  if (size > 0 && data.length > size) throw failure('ERANGE');
+  return [size === 0 ? struct(8, data.length) : data];
 }

@@ -1,33 +1,164 @@
-import type { BigIntStats } from 'node:fs';
+import type { Readable, Writable } from 'node:stream';
+import { MAX_DATA_BYTES, MAX_MESSAGE_BYTES, OP, type Request, struct } from '#adapters/host/fuse-messages.ts';
 import { splitFrames } from '#model/framing.ts';
-import { MAX_DATA_BYTES, MAX_MESSAGE_BYTES, OP, struct } from '#adapters/host/fuse-messages.ts';
-import type { Access } from '../model.ts';
 
-// The messages of FUSE 7.31, little endian. The names in backticks are those of the kernel's `fuse.h`.
+// What a mount and a file server send each other: the messages of FUSE 7.31, little endian. The names in backticks are those of the
+// kernel's `fuse.h`. Only the mount knows the kernel's node ids, so each request comes with a `Context` that names its files.
 
-export { MAX_DATA_BYTES, MAX_MESSAGE_BYTES, OP, struct };
-export { needsReply, parseRequest, type Request, ROOT_ID, reply } from '#adapters/host/fuse-messages.ts';
+export { MAX_DATA_BYTES, OP, struct };
+export { parseRequest, type Request, reply } from '#adapters/host/fuse-messages.ts';
 
-/** The opcodes of unlink and rmdir fit into one byte, so only that byte is compared. */
-export const isDeletion = (message: Uint8Array): boolean => message[4] === OP.unlink || message[4] === OP.rmdir;
+/** Names are Latin-1 strings, which preserves any bytes. */
+export interface Place {
+  readonly names: readonly string[];
+  /** The file must have an identity that ends with this. */
+  readonly identity: string;
+}
 
-/** FUSE_ATOMIC_O_TRUNC, FUSE_BIG_WRITES and FUSE_MAX_PAGES. */
-const INIT_FLAGS = (1 << 3) | (1 << 5) | (1 << 22);
+export interface Context {
+  readonly target: Place;
+  /** The new directory of a rename, or the file that gets a link. */
+  readonly other?: Place | undefined;
+  /** An open file of the target, or the number that a newly opened one gets. */
+  readonly handle?: number | undefined;
+  /** The handle is read-only and from an earlier connection. */
+  readonly mayReopen?: boolean | undefined;
+  /** The writer has its answer already. */
+  readonly isAnswered?: boolean | undefined;
+}
+
+/**
+ * Offsets in an entry, which is how a server describes a file. It has the layout of `fuse_entry_out`, but the mount replaces what
+ * precedes the attributes.
+ */
+export const ENTRY = {
+  birth: 0,
+  hasXattrs: 8,
+  attributes: 40,
+  inode: 40,
+  size: 48,
+  mode: 100,
+  uid: 108,
+  gid: 112,
+  bytes: 128,
+} as const;
+export const HEADER_BYTES = 16;
+/** An entry and a `fuse_dirent` without its name. */
+export const DIRENT_BYTES = ENTRY.bytes + 24;
+export const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
+
+/** The error of a request that was not carried out, and may be sent to the next server. */
+export const ERESTART = 85;
+
+/** The inode, the time of birth and, as the last character, the type. */
+export const identityOf = (entry: Buffer): string =>
+  String.fromCharCode(
+    ...entry.subarray(ENTRY.inode, ENTRY.inode + 8),
+    ...entry.subarray(ENTRY.birth, ENTRY.birth + 8),
+    entry.readUInt32LE(ENTRY.mode) >> 12,
+  );
+
+export const namesAt = (body: Buffer, at: number): string[] => body.toString('latin1', at).split('\0');
+
+/** Where the names begin in a request that has some after other fields. */
+const NAMES_AT: Readonly<Record<number, number>> = {
+  [OP.mknod]: 16,
+  [OP.mkdir]: 8,
+  [OP.rename]: 8,
+  [OP.rename2]: 16,
+  [OP.link]: 8,
+  [OP.create]: 16,
+  [OP.getxattr]: 8,
+};
+export const namesOf = ({ opcode, body }: Request): string[] => namesAt(body, NAMES_AT[opcode] ?? 0);
+
+/** O_WRONLY, O_RDWR and O_TRUNC. */
+export const opensForWriting = (flags: number): boolean => (flags & 0o1003) !== 0;
+
+const READS: readonly number[] = [
+  OP.lookup,
+  OP.getattr,
+  OP.readlink,
+  OP.read,
+  OP.statfs,
+  OP.release,
+  OP.getxattr,
+  OP.listxattr,
+  OP.opendir,
+  OP.readdirplus,
+];
+export const isChange = ({ opcode, body }: Request): boolean =>
+  opcode === OP.open ? opensForWriting(body.readUInt32LE(0)) : !READS.includes(opcode);
+
+const INIT = {
+  asyncRead: 1 << 0,
+  atomicTruncate: 1 << 3,
+  bigWrites: 1 << 5,
+  dontMask: 1 << 6,
+  autoInvalidateData: 1 << 12,
+  readdirplus: 1 << 13,
+  parallelDirectoryOperations: 1 << 18,
+  maxPages: 1 << 22,
+};
+const INIT_POSIX_ACL = 1 << 20;
+export const READAHEAD_BYTES = 4 * MAX_DATA_BYTES;
 
 /** Encodes a `fuse_init_out` for up to 16 background requests. The limit of a read is in pages, whose size depends on the machine. */
-export const initReply = (pageBytes: number): Buffer =>
-  struct(64, 7, 31, 0, INIT_FLAGS, 16 | (12 << 16), MAX_DATA_BYTES, 1, MAX_DATA_BYTES / pageBytes);
-
-/** Encodes a `fuse_attr`. */
-export function attributes(stats: BigIntStats, { uid, gid, mode }: Access): Buffer {
-  const times = [stats.atimeNs, stats.mtimeNs, stats.ctimeNs];
-  const [seconds, nanoseconds] = [times.map((ns) => ns / 10n ** 9n), times.map((ns) => Number(ns % 10n ** 9n))];
-  const { ino, size, blocks, nlink } = stats;
-  return struct(88, ino, size, blocks, ...seconds, ...nanoseconds, mode, Number(nlink), uid, gid, 0, MAX_DATA_BYTES);
+export function initReply(pageBytes: number, hasAcls: boolean): Buffer {
+  const flags = Object.values(INIT).reduce((all, flag) => all | flag, hasAcls ? INIT_POSIX_ACL : 0);
+  return struct(64, 7, 31, READAHEAD_BYTES, flags, 16 | (12 << 16), MAX_DATA_BYTES, 1, MAX_DATA_BYTES / pageBytes);
 }
 
-/** Between processes and machines, each message is a frame. An empty frame says that its sender is ready. */
-export async function* messagesOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
-  for await (const { body } of splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_MESSAGE_BYTES }))
-    if (body.length > 0) yield Buffer.from(body.buffer, body.byteOffset, body.length);
+/** Two paths of the greatest length, with every byte escaped. */
+const MAX_CONTEXT_BYTES = 64 * 1024;
+
+/** Between processes and machines, each message is a frame. */
+export async function* messagesOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer, undefined> {
+  const limits = { prefixBytes: 0, maxBodyBytes: MAX_MESSAGE_BYTES + MAX_CONTEXT_BYTES };
+  for await (const { body } of splitFrames(source, limits))
+    yield Buffer.from(body.buffer, body.byteOffset, body.length);
 }
+
+/** Writes one frame without copying its parts. */
+export function sendMessage(to: Writable, ...parts: readonly Uint8Array[]): void {
+  const header = Buffer.allocUnsafe(4);
+  header.writeUInt32BE(parts.reduce((sum, { length }) => sum + length, 0));
+  to.cork();
+  for (const part of [header, ...parts]) to.write(part);
+  to.uncork();
+}
+
+/** The kernel's message begins with its length, so the context can follow it. */
+export const sendRequest = (to: Writable, message: Buffer, context: Context): void =>
+  sendMessage(to, message, Buffer.from(JSON.stringify(context)));
+
+export function splitRequest(frame: Buffer): { readonly message: Buffer; readonly context: Context } {
+  const length = frame.readUInt32LE(0);
+  return { message: frame.subarray(0, length), context: JSON.parse(frame.toString('utf8', length)) };
+}
+
+/** Returns the first frame as JSON, and leaves the rest unread. Undefined if the socket closes first. */
+export function readJson<T>(socket: Readable): Promise<T | undefined> {
+  return new Promise((resolve) => {
+    let length: number | undefined;
+    const finish = (value?: T): void => {
+      socket.off('readable', read).off('close', close);
+      resolve(value);
+    };
+    const close = (): void => finish();
+    const read = (): void => {
+      try {
+        length ??= socket.read(4)?.readUInt32BE();
+        const body: Buffer | null = length === undefined ? null : socket.read(length);
+        if (body !== null) finish(JSON.parse(body.toString()));
+      } catch {
+        socket.destroy();
+      }
+    };
+    if (socket.destroyed) return close();
+    socket.on('readable', read).on('close', close);
+    read();
+  });
+}
+
+export const sendJson = (to: Writable, value: object): void => sendMessage(to, Buffer.from(JSON.stringify(value)));

@@ -333,7 +333,7 @@ export class Folders {
       // The entry must be listed before the mount process is configured.
       expectMounted: () => Promise.resolve().then(() => this.#expectMounted(folder.directory)),
       expectAllowed: () => this.#expectAllowed(folder),
-      beforeDeletion: (node) => guard.beforeDeletion(node),
+      beforeDeletion: (_name, node) => guard.beforeDeletion(node),
     });
     this.#entries.set(folder.directory, { folder, relay });
   }

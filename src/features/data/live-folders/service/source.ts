@@ -31,8 +31,24 @@ export function findVolume(spec: TaskSpec, path: string): { volume: string; name
   return { volume: mount.name, names: names.filter((name) => name !== '.' && name !== '') };
 }
 
+export interface Located {
+  readonly node: NodeId;
+  readonly request: ServeRequest;
+  /** Throws once the folder has another source, or none. */
+  expectCurrent(): void;
+}
+
 /** Runs on the folder's machine. Throws unless a machine that is alive can serve the folder. */
-export function locateSource(api: ApiContext, { task: name }: Folder): { node: NodeId; replicaId: string } {
+export async function locateSource(api: ApiContext, folder: Folder): Promise<Located> {
+  const { node, replicaId } = locateReplica(api, folder);
+  const expectCurrent = (): void => {
+    const now = locateReplica(api, folder);
+    if (now.node !== node || now.replicaId !== replicaId) throw new TaskOrgError('aborted', `${folder.task} has moved`);
+  };
+  return { node, request: { ...folder, replicaId }, expectCurrent };
+}
+
+function locateReplica(api: ApiContext, { task: name }: Folder): { node: NodeId; replicaId: string } {
   const { peer } = api.driver;
   const task = taskNamed(peer.state(), name);
   if (task === undefined) throw new TaskOrgError('not_found', `there is no task ${name}`);
@@ -48,13 +64,15 @@ export interface Source {
   hasEnded(): boolean;
   /** Requests and replies must wait, because the replica is paused for a backup, or fenced. */
   isHeld(): boolean;
+  /** Only while no service uses the volume. It must resolve before a change is made, and again before its reply. */
+  readonly allowChange?: () => Promise<void>;
 }
 
 /** Runs on the machine that `locateSource` has named. The source is in use until `signal` aborts. */
 export async function openSource(
   ctx: FeatureContext,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
-  { task: name, path, replicaId, access }: ServeRequest,
+  { task: name, path, replicaId }: ServeRequest,
   signal: AbortSignal,
 ): Promise<Source> {
   const { peer } = ctx.driver;
@@ -82,7 +100,7 @@ export async function openSource(
   const user = await container?.user(signal);
   const pauses = pausesOf(runtime);
   return {
-    config: { volume: directory, names, access, user: user?.uid === 0 ? undefined : user },
+    config: { volume: directory, names, user: user?.uid === 0 ? undefined : user },
     hasEnded: () => signal.aborted || running()?.handle !== replica.handle || running()?.restarts !== replica.restarts,
     isHeld: () => pauses.isPaused(replicaId) || container?.isHalted() === true,
   };
