@@ -18,10 +18,9 @@ export const differences: Story = {
   },
   behaviours: [
     {
-      name: 'a relative bind is a copy',
+      name: 'an edit of a read-only bind arrives without a restart',
       script: `quiet up -d; echo new >conf/level; inside reader 'cat /conf/level'`,
       prints: 'new',
-      difference: { prints: 'old', announcement: 'conf: copied, not mounted live', manual: 'not live' },
     },
     {
       name: 'a fixed address is not on the interface',

@@ -22,7 +22,7 @@ import {
 } from './core/edits.ts';
 import { releaseShipped, shippedController } from './core/shipped.ts';
 
-export { presentSeed, withEdits } from './core/edits.ts';
+export { presentSeed, SETTLED_MS, withEdits } from './core/edits.ts';
 export { shippedRefusal, storedShippedSeeds } from './core/shipped.ts';
 export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './core/transfer.ts';
 

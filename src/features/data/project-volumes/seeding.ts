@@ -71,7 +71,7 @@ export async function seedVolumes(
     // A stack's copy follows the choices and the merge base of the real volume.
     const real = spec.copyOf?.volumes?.[spec.volumes.findIndex(({ name }) => name === volume)] ?? volume;
     const project = spec.copyOf?.stack ?? spec.stack ?? '';
-    const present = writable ? seed : presentSeed(ctx.peer.state(), seed);
+    const present = copied.has(volume) ? presentSeed(ctx.peer.state(), seed) : seed;
     const target = { project, volume: real, dir, seed: present, writable, isRestored, isRunning };
     const { last } = await seedVolume(ctx, target, signal);
     if (last?.withheld) withheld.push(volume);

@@ -91,6 +91,15 @@ it('a restart that names a seed gets exactly those files', () => {
   expect(filesOf(1)).toBe(1);
 });
 
+it('leaves out an edit that was saved after a given time', () => {
+  const { state, edit, wait } = deployed();
+  edit(2);
+  const now = wait(10 * SETTLED_MS);
+  edit(3);
+  const times = [START - 1, now - SETTLED_MS, now];
+  expect(times.map((untilMs) => presentSeed(state, seed(1), untilMs))).toEqual([seed(1), seed(2), seed(3)]);
+});
+
 it('refuses an edit once a task writes to the bind', () => {
   const { edit, run } = deployed();
   run(submit('writer', mounting(1, false)));

@@ -19,6 +19,7 @@ import { slotHostname } from '#features/applications/container-tools/core.ts';
 import { hasSecret } from '#features/applications/secrets/model.ts';
 import { openEnv, sealEnv } from '#features/applications/secrets/service.ts';
 import { dataElsewhere, isStopped, servicesOf } from '#features/applications/stack-updates/core.ts';
+import { withEdits } from '#features/data/project-volumes/core.ts';
 import { beginCopy, endCopy } from '../core/commands.ts';
 import { type Isolated, isolate } from '../core/isolate.ts';
 import { hasRunOn, memoryOf, rankMachines, whyUnfit } from '../core/machines.ts';
@@ -216,7 +217,11 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   const definition = order.specs
     ? { specs: order.specs, notes: [] }
     : await (chosen.saved ? offsiteSpecs(api, names, chosen.saved) : specsAt(api, stack, chosen.atMs));
-  const { specs } = definition;
+  // An off-site snapshot has the edits of its time already.
+  const isFinal = order.specs !== undefined || chosen.saved !== undefined;
+  const specs = definition.specs.map((spec) =>
+    isFinal ? spec : withEdits(api.driver.peer.state(), spec, chosen.atMs),
+  );
   api.permit?.(specs);
   const wanted = isolateOn(api, names, specs, api.self).specs.map(({ copyOf }) => copyOf?.task);
   if (wanted.length === 0) throw new TaskOrgError('refused', `no service of stack ${stack} can run in isolation`);

@@ -9,6 +9,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { sameReplicas } from '#features/applications/rolling-updates/model.ts';
 import { isHealthy, servicesOf } from '#features/applications/stack-updates/core.ts';
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
+import { SETTLED_MS, withEdits } from '#features/data/project-volumes/core.ts';
 import { keepFailureLog } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
 import { describeFinding, describeProgress, type Finding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
@@ -185,12 +186,14 @@ export async function tryUpdate(ctx: CopyContext, request: Parameters<TryUpdate>
   const isOffsite = present.some(({ spec }) => isOffsiteOnly(spec));
   const order = { stack, purpose: 'update', ...(isOffsite && { offsite: true as const }) } as const;
   const trial = { waitTimeoutMs, isJudged, signal };
-  const { result, failure } = await run(ctx, { ...trial, order: { ...order, specs }, onProgress });
+  const edited = specs.map((spec) => withEdits(view.state, spec));
+  const { result, failure } = await run(ctx, { ...trial, order: { ...order, specs: edited }, onProgress });
   if (failure === undefined) return result;
   await keepOutput(api, order, failure.output);
   const control = await run(ctx, {
     ...trial,
-    order: { ...order, specs: present.map(({ spec }) => spec) },
+    // A recent edit may have been made for the new versions.
+    order: { ...order, specs: present.map(({ spec }) => withEdits(view.state, spec, api.clock.wall() - SETTLED_MS)) },
     onProgress: (text) =>
       onProgress(`${result.service} has failed, so the present versions are tried for comparison: ${text}`),
   });

@@ -6,6 +6,7 @@ import type { ApplyHook, Change, ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
+import { isCopy } from '#model/task-copy.ts';
 import { SEED_PATTERN, type TaskSpec } from '#model/task-spec.ts';
 
 // Saved edits of read-only binds. They are recorded beside the specs, so they restart nothing and add no revision. See ../edits/README.md.
@@ -43,22 +44,27 @@ const isStored = (state: ClusterState, seed: string): boolean => state.dataSets.
 
 export const hasEdits = (state: ClusterState, seed: string): boolean => bindEdits.get(state, seed) !== undefined;
 
-/** The files that a read-only mount of `seed` has now. */
-export function presentSeed(state: ClusterState, seed: string): string {
-  const edited = bindEdits.get(state, seed)?.seed;
+/** The files that a read-only mount of `seed` has now. A last edit from after `untilMs` is left out. */
+export function presentSeed(state: ClusterState, seed: string, untilMs = Number.POSITIVE_INFINITY): string {
+  const edit = bindEdits.get(state, seed);
+  const isSettled = edit !== undefined && untilMs >= edit.at - SETTLED_MS;
+  const edited = edit !== undefined && edit.at <= untilMs ? edit.seed : isSettled ? edit.settled : undefined;
   return edited !== undefined && isStored(state, edited) ? edited : seed;
 }
 
-/** By volume: the seeds of the binds that the task only reads. */
-export function copiedBinds({ volumes }: TaskSpec): Map<string, string> {
+/** By volume: the seeds of the binds that the task only reads. A stack's copy keeps the files that it began with. */
+export function copiedBinds(spec: TaskSpec): Map<string, string> {
+  const volumes = isCopy(spec) ? [] : spec.volumes;
   const isWritten = (volume: string): boolean => volumes.some(({ name, readOnly }) => name === volume && !readOnly);
   return new Map(volumes.flatMap(({ name, seed }) => (seed === undefined || isWritten(name) ? [] : [[name, seed]])));
 }
 
-export function withEdits(state: ClusterState, spec: TaskSpec): TaskSpec {
+export function withEdits(state: ClusterState, spec: TaskSpec, untilMs?: number): TaskSpec {
   const copied = copiedBinds(spec);
   const volumes = spec.volumes.map((mount) =>
-    mount.seed !== undefined && copied.has(mount.name) ? { ...mount, seed: presentSeed(state, mount.seed) } : mount,
+    mount.seed !== undefined && copied.has(mount.name)
+      ? { ...mount, seed: presentSeed(state, mount.seed, untilMs) }
+      : mount,
   );
   return { ...spec, volumes };
 }
