@@ -2,9 +2,10 @@ import { realpath } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode } from '#model/errors.ts';
+import { printWarnings } from '#terminal/output.ts';
 import { MAX_BINDS_PER_COMMAND } from '../core/edits.ts';
 import { inodeOf } from '../host-files.ts';
-import type { DeployedBind } from './schemas.ts';
+import type { DeployedBind, HomesView } from './schemas.ts';
 
 async function locate(path: string): Promise<DeployedBind['source']> {
   const inRealParent = async (): Promise<string> => join(await realpath(dirname(path)), basename(path));
@@ -28,8 +29,10 @@ export async function recordHomes(
     binds.push({ ...bind, ...(source && { source }) });
   }
   const route = `/v1/mounts/projects/${encodeURIComponent(project)}/homes`;
-  while (binds.length > 0)
-    await client.json('PUT', route, { binds: binds.splice(0, MAX_BINDS_PER_COMMAND) }).catch((error: unknown) => {
-      if (!hasCode(error, 'not_found', 'forbidden')) throw error;
-    });
+  while (binds.length > 0) {
+    const answer = await client
+      .json<HomesView>('PUT', route, { binds: binds.splice(0, MAX_BINDS_PER_COMMAND) })
+      .catch((error: unknown) => (hasCode(error, 'not_found', 'forbidden') ? undefined : Promise.reject(error)));
+    printWarnings(answer?.warnings ?? []);
+  }
 }

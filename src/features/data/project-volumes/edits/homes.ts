@@ -60,10 +60,12 @@ export class HomeFolders {
     this.reconcile();
   }
 
-  /** Whether the peer can watch what a client has found at this path. A forwarded socket may lead to another machine. */
-  async canWatch({ path, inode }: NonNullable<DeployedBind['source']>): Promise<boolean> {
-    if (this.#obstacle(path) !== undefined) return false;
-    return inode === ((await inodeOf(path)) ?? (await inodeOf(dirname(path))));
+  /** Why the peer cannot watch what a client has found at this path. A forwarded socket may lead to another machine. */
+  async whyUnwatchable({ path, inode }: NonNullable<DeployedBind['source']>): Promise<string | undefined> {
+    const obstacle = this.#obstacle(path);
+    if (obstacle !== undefined) return obstacle;
+    const found = (await inodeOf(path)) ?? (await inodeOf(dirname(path)));
+    return found === inode ? undefined : 'the peer sees other files at that path';
   }
 
   /** Stores the paths, and then calls `record`, which makes them the binds' homes. */

@@ -3,6 +3,7 @@ import { serialQueue } from '#driver/serial-queue.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { TaskId } from '#model/ids.ts';
+import { taskAt } from '#model/task-update.ts';
 import type { BackupService } from '#features/data/backup/service.ts';
 import type { MountContext } from '../context.ts';
 import { copiedBinds, hasEdits, presentSeed } from '../core/edits.ts';
@@ -59,19 +60,23 @@ export class ReplicaEdits {
     this.#closing.abort();
   }
 
-  /** By data set: the running replicas of binds with edits. One that an update is about to replace keeps its files. */
+  /** By data set: the running replicas of binds with edits. One to which an update brings other seeds keeps its files until then. */
   #edited(): Map<string, { readonly replica: DesiredReplica; readonly version: string }> {
     const { peer } = this.#ctx;
     const state = peer.state();
     return new Map(
       peer.replicas().flatMap(({ taskId, slot, generation, specVersion = 1, startedAt, ...fact }) => {
         const task = state.tasks.get(taskId);
-        if (fact.state !== 'running' || task?.specVersion !== specVersion) return [];
-        const seeds = [...copiedBinds(task.spec).values()].filter((seed) => hasEdits(state, seed));
-        if (seeds.length === 0) return [];
-        const replica = { taskId, slot, generation, specVersion, spec: task.spec, exclusive: false };
+        if (fact.state !== 'running' || task === undefined) return [];
+        const { spec, specVersion: wantedVersion } = taskAt(task, slot);
+        if (specVersion !== wantedVersion) return [];
+        const binds = copiedBinds(spec);
+        const seeds = [...binds.values()].filter((seed) => hasEdits(state, seed));
+        const wanted = copiedBinds(task.spec);
+        if (seeds.length === 0 || binds.entries().some(([volume, seed]) => wanted.get(volume) !== seed)) return [];
+        const replica = { taskId, slot, generation, specVersion, spec, exclusive: false };
         const version = [taskId, specVersion, startedAt, ...seeds.map((seed) => presentSeed(state, seed))].join();
-        return [[dataSetOf(task.spec.name, slot), { replica, version }]];
+        return [[dataSetOf(spec.name, slot), { replica, version }]];
       }),
     );
   }

@@ -26,3 +26,5 @@ const DeployedBind = fields({
 export type DeployedBind = Static<typeof DeployedBind>;
 
 export const HomesRequest = fields({ binds: Type.Array(DeployedBind, { maxItems: MAX_BINDS_PER_COMMAND }) });
+export const HomesView = Type.Object({ warnings: Type.Array(Type.String()) });
+export type HomesView = Static<typeof HomesView>;

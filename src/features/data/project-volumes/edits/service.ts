@@ -23,7 +23,7 @@ import { bindHomes, copiedBinds, EDITS_VERSION, hasEdits, presentSeed, readersOf
 import { isBindVolume, seedPrefix } from '../names.ts';
 import type { HomeFolders, LocalBind } from './homes.ts';
 import { type ReplicaDeps, ReplicaEdits } from './replicas.ts';
-import { type DeployedBind, HOMES_FILE, HomesRequest } from './schemas.ts';
+import { type DeployedBind, HOMES_FILE, HomesRequest, HomesView } from './schemas.ts';
 
 /** `home` asks for the folders' pending edits to be recorded, and `replicas` for the records up to `index` to be delivered. */
 const METHOD_FLUSH = 'mounts.flush-edits';
@@ -75,16 +75,21 @@ export function createEditService(
     replicas.reconcile();
   }
 
-  /** Records where the binds were deployed from. Only the peer's own user may name a path. */
+  /** Records where the binds were deployed from. Only the peer's own user may name a path. Returns warnings. */
   async function recordDeployment(api: ApiContext, project: string, binds: DeployedBind[], isLocal: boolean) {
     for (const { volume, seed, skipped = seed } of binds)
       if (!isBindVolume(project, volume) || ![seed, skipped].every((one) => one.startsWith(seedPrefix(project))))
         throw new TaskOrgError('invalid_input', `${volume} is not the volume of a relative bind of ${project}`);
-    if (!clusterSupports(peer.state(), EDITS_VERSION)) return;
+    if (!clusterSupports(peer.state(), EDITS_VERSION)) return [];
     const folders = isLocal && mayWatch && binds.some(({ source }) => source) ? await openHomes() : undefined;
     const watched: LocalBind[] = [];
-    for (const { volume, source } of binds)
-      if (source && (await folders?.canWatch(source))) watched.push({ project, volume, path: source.path });
+    const warnings: string[] = [];
+    for (const { volume, source } of binds) {
+      if (source === undefined || folders === undefined) continue;
+      const obstacle = await folders.whyUnwatchable(source);
+      if (obstacle === undefined) watched.push({ project, volume, path: source.path });
+      else warnings.push(`only up and compose restart deliver the edits of ${source.path}, because ${obstacle}`);
+    }
     const record = async (): Promise<void> => {
       const changed = binds.flatMap(({ volume, seed, skipped }) => {
         const path = watched.find((one) => one.volume === volume)?.path;
@@ -97,6 +102,7 @@ export function createEditService(
         await commitAndApply(api, `stack ${project}`, recordHomes.create(metaOf(api), { binds: changed }));
     };
     await (folders?.register(watched, record) ?? record());
+    return warnings;
   }
 
   async function flush({ step, taskId, index }: FlushRequest): Promise<FlushAnswer> {
@@ -129,15 +135,19 @@ export function createEditService(
     routes: (app, api) => {
       app.put(
         '/mounts/projects/:project/homes',
-        route('operator', 'Record where read-only binds are deployed from', Type.Object({}), {
+        route('operator', 'Record where read-only binds are deployed from', HomesView, {
           description: 'The peer watches a source only if it runs as root, and the request comes through its socket.',
           params: Type.Object({ project: Type.String({ pattern: NAME_PATTERN }) }),
           body: HomesRequest,
         }),
-        async (request) => {
-          await recordDeployment(api, request.params.project, request.body.binds, deps.isLocalRequest(request));
-          return {};
-        },
+        async (request) => ({
+          warnings: await recordDeployment(
+            api,
+            request.params.project,
+            request.body.binds,
+            deps.isLocalRequest(request),
+          ),
+        }),
       );
     },
     onRequest: (method, payload) =>
