@@ -1,10 +1,17 @@
 import type { ReplicaId } from '#core/reconcile/types.ts';
 import type { Runtime } from '#ports/runtime.ts';
 
+interface Pause {
+  readonly holders: Set<object>;
+  /** The last call to the runtime. */
+  readonly call: Promise<void>;
+}
+
 /** Pauses replicas for backups and keeps track of it, so that a health check can tell a pause from a failure. */
 class PauseWatch {
   readonly #runtime: Runtime;
-  readonly #paused = new Set<ReplicaId>();
+  /** Its own backup and that of a folder which it mounts may overlap. It is resumed when the last of them ends. */
+  readonly #paused = new Map<ReplicaId, Pause>();
   readonly #blocked = new Set<{ readonly replicaId: ReplicaId }>();
   readonly #watchers = new Set<{ readonly replicaId: ReplicaId; interrupted: boolean }>();
 
@@ -12,19 +19,35 @@ class PauseWatch {
     this.#runtime = runtime;
   }
 
-  /** `resume` must follow, even when this throws. */
-  pause(replicaId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void> {
-    this.#paused.add(replicaId);
+  /** `resume` must follow, with the same `holder`, even when this throws. */
+  pause(
+    replicaId: ReplicaId,
+    signal: AbortSignal,
+    options: { holder?: object; forMemory?: boolean } = {},
+  ): Promise<void> {
     for (const watcher of this.#watchers) if (watcher.replicaId === replicaId) watcher.interrupted = true;
-    return this.#runtime.pause(replicaId, signal, forMemory);
+    const before = this.#paused.get(replicaId);
+    const call = (): Promise<void> => this.#runtime.pause(replicaId, signal, options.forMemory);
+    // An entry without holders is being resumed.
+    const pause = before?.holders.size
+      ? before
+      : { holders: new Set<object>(), call: before?.call.then(call, call) ?? call() };
+    pause.holders.add(options.holder ?? this);
+    this.#paused.set(replicaId, pause);
+    return pause.call;
   }
 
   /** A replica that cannot be resumed is checked again too: it really is unhealthy. */
-  async resume(replicaId: ReplicaId): Promise<void> {
+  async resume(replicaId: ReplicaId, holder: object = this): Promise<void> {
+    const holders = this.#paused.get(replicaId)?.holders ?? new Set<object>();
+    holders.delete(holder);
+    if (holders.size > 0) return;
+    const resuming = { holders, call: this.#runtime.resume(replicaId) };
+    this.#paused.set(replicaId, resuming);
     try {
-      await this.#runtime.resume(replicaId);
+      await resuming.call;
     } finally {
-      this.#paused.delete(replicaId);
+      if (this.#paused.get(replicaId) === resuming) this.#paused.delete(replicaId);
     }
   }
 

@@ -21,9 +21,23 @@ export const foldersOf = (spec: Pick<TaskSpec, 'volumes'>): string[] => [
   ...new Set(spec.volumes.flatMap(({ from }) => from ?? [])),
 ];
 
+/** The names of the tasks whose volumes it mounts, and beside which alone it runs: its group's owner and its folder tasks. */
+export const hostsOf = (spec: Pick<TaskSpec, 'group' | 'volumes'>): string[] =>
+  spec.group === undefined ? foldersOf(spec) : [spec.group, ...foldersOf(spec)];
+
+export const describeHost = ({ group }: Pick<TaskSpec, 'group'>, host: string): string =>
+  host === group ? `its group's owner ${host}` : `its folder task ${host}`;
+
+export const describeDependent = ({ name, group }: TaskSpec, host: string): string =>
+  host === group ? `${name} of its group` : `its user ${name}`;
+
 /** Whether it is a volume of the group's owner. */
 export const isShared = (spec: TaskSpec, volume: Volume): boolean =>
   spec.group !== undefined && volume.from === undefined && !isReproducible(volume);
+
+/** The mounts of the volumes that one of its hosts has. */
+export const volumesFrom = (spec: TaskSpec, host: string): Volume[] =>
+  spec.volumes.filter((volume) => (host === spec.group ? isShared(spec, volume) : volume.from === host));
 
 /** Declared volumes whose data only a backup of this task would protect. */
 export const ownDataVolumes = (spec: Pick<TaskSpec, 'group' | 'volumes'>): Volume[] =>
@@ -54,6 +68,8 @@ function folderIssues(spec: TaskSpec): FieldIssue[] {
   if (folder === undefined) return issues;
   if (spec.mode === 'global')
     refuse('mode', `a global task runs on every machine, but the volume of ${folder} is on one`);
+  if (spec.backup?.what?.includes('memory'))
+    refuse('backup.what', `saved memory would not match the files of ${folder}; leave out memory`);
   if (spec.onPartition !== 'stop') refuse('onPartition', `expected stop: a user of ${folder} never runs twice`);
   return issues;
 }

@@ -3,6 +3,7 @@ import { chmod, mkdir } from 'node:fs/promises';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { type DataPart, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import { partDirectory } from '../data-dir/data-root.ts';
 import { type Owner, volumeLabels, volumeName } from './container-spec.ts';
 import type { EngineApi } from './engine-api.ts';
@@ -17,7 +18,7 @@ export async function volumeParts(
   signal: AbortSignal,
 ): Promise<DataPart[]> {
   const parts: DataPart[] = [];
-  for (const name of new Set(replica.spec.volumes.map((volume) => volume.name)))
+  for (const name of new Set(ownMounts(replica.spec).map((volume) => volume.name)))
     parts.push({ name: `volume/${name}`, path: await volumeDirectory(api, owner, replica, name, signal) });
   return parts;
 }

@@ -6,6 +6,7 @@ import type { DesiredReplica, ObservedReplica } from '#core/reconcile/types.ts';
 import { type DataPart, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import { resolveUser } from './users.ts';
 import { partDirectory } from '../data-dir/data-root.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
@@ -97,7 +98,7 @@ export async function dataParts(dataDir: string, replica: DesiredReplica): Promi
   const user = resolveUser(replica.spec.user);
   const parts = [
     { name: 'work', path: workDirectory(dataDir, replica) },
-    ...[...new Set(replica.spec.volumes.map((v) => v.name))].map((name) => ({
+    ...[...new Set(ownMounts(replica.spec).map((v) => v.name))].map((name) => ({
       name: `volume/${name}`,
       path: volumeDirectory(dataDir, replica, name),
     })),

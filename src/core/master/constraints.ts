@@ -6,7 +6,7 @@ import { taskAt } from '#model/task-update.ts';
 import type { Candidate } from '../scheduling/types.ts';
 import type { TaskSlot } from '../state/types.ts';
 import { keepsEveryWrite } from '../state/unsaved-data.ts';
-import { withRunningMembers } from './groups.ts';
+import { withCompanions } from './groups.ts';
 import type { Pass } from './master-state.ts';
 
 export const meetsConstraints = ({ constraints }: TaskSpec, candidate: Candidate): boolean =>
@@ -22,7 +22,7 @@ function wasUpdatedSincePlacement({ decisions }: TaskRecord, slot: number): bool
  * labels alone moves nothing. Nor does a task move that would leave volumes without backups behind.
  */
 export function isMisplaced({ master, ctx }: Pass, { task, slot }: TaskSlot, node: NodeId): boolean {
-  const updated = withRunningMembers(ctx.state, task).filter(
+  const updated = withCompanions(ctx.state, task).filter(
     (one) => one.spec.constraints.length > 0 && wasUpdatedSincePlacement(one, slot.slot),
   );
   if (updated.length === 0 || task.spec.mode === 'global') return false;

@@ -1,6 +1,7 @@
 import { dataSetOf } from '#model/backups.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { needOfTasks, unreservedNeed } from '#model/needs.ts';
+import { foldersOf } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { slotText } from '../lease/keys.ts';
 import { type PlaceOptions, place } from '../scheduling/scheduling.ts';
@@ -94,7 +95,8 @@ export function mayFence(view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>,
 }
 
 /** False if host paths, devices or another task decide where it runs. */
-const choosesItsMachine = (spec: TaskSpec): boolean => spec.onNodeLoss !== 'wait' && spec.runsWith === undefined;
+const choosesItsMachine = (spec: TaskSpec): boolean =>
+  spec.onNodeLoss !== 'wait' && spec.runsWith === undefined && foldersOf(spec).length === 0;
 
 /** Unreserved resources. Negative on a machine that has shrunk or is overcommitted. */
 export const freeOn = ({ cpus, memoryBytes, gpus, used }: Candidate) => ({
@@ -145,7 +147,9 @@ export function placeOnCluster(
   schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
 ): Map<string, Placement> {
   const { candidates, imagesElsewhere } = placeable(ctx, on);
-  const pinned = withHostPins(ctx.state, withGroups(ctx.state, requests)).map((r) => withBarredMachines(ctx.state, r));
+  const pinned = withHostPins(ctx.state, withGroups(ctx.state, requests, on)).map((r) =>
+    withBarredMachines(ctx.state, r),
+  );
   const grouped = withHostPaths(ctx, pinned, candidates, on.isReachable).map((r) =>
     withMeasuredNeed(ctx.state, on.ignoreInSync ? r : withInSyncCopies(ctx.state, r)),
   );

@@ -1,5 +1,6 @@
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { describeUnlimitedLease, unlimitedHolders } from '../state/unlimited-leases.ts';
 import { slotText } from '../lease/keys.ts';
@@ -22,7 +23,8 @@ import { claimOf, describeEviction, inPlacementOrder, mayWaitForRoom, residentsO
 import { groupOutage, unfencedMember, withRunningMembers } from './groups.ts';
 import { keepsContainers } from '../state/restarts.ts';
 import { isShuttingDown } from '../state/shutdown.ts';
-import { groupMachine, membersOf } from '../state/groups.ts';
+import { dependentsOf, groupMachine, membersOf } from '../state/groups.ts';
+import { tieOf } from '../state/folder-sets.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { awaitedLeader, preferredMachine } from './followers.ts';
@@ -56,7 +58,7 @@ export function placeAll(pass: Pass, toPlace: readonly PendingPlacement[]): void
       taskId: item.task.id,
       slot: item.slot.slot,
       ...claimOf(ctx.state, item, mayEvict(pass, item)),
-      avoid: item.task.spec.group === undefined ? master.avoidance.of(item.text, now) : new Map(),
+      avoid: hostsOf(item.task.spec).length === 0 ? master.avoidance.of(item.text, now) : new Map(),
       ...targetOf(master, ctx, item, now),
       ...dataPlacesOf(pass, item),
       ...faultRuleOf(pass, item),
@@ -95,19 +97,32 @@ function mayEvict(pass: Pass, { task, slot, need }: PendingPlacement): boolean {
   return groupOutage(pass, task, state.node) !== undefined;
 }
 
-/** A member waits for its owner's machine, a follower for its leader's, and an owner for the end of its members' leases. */
-function waitsForGroup(pass: Pass, { task, slot, dry }: PendingPlacement): boolean {
-  const { master, ctx } = pass;
-  if (task.spec.group !== undefined) {
-    const { node, reason } = groupMachine(ctx.state, task.spec);
-    if (node === undefined) master.wait(task, slot, reason, []);
-    return node === undefined;
-  }
-  const member = dry ? undefined : unfencedMember(pass, task);
-  const leader = awaitedLeader(pass, task, slot);
-  if (member !== undefined) master.wait(task, slot, `waits until ${member} of its group has stopped`, []);
-  else if (leader !== undefined) master.wait(task, slot, `it runs with ${leader}; see task-org why ${leader}`, []);
-  return (member ?? leader) !== undefined;
+/** Why a dependent cannot go to the machine of its hosts. */
+function whyAwayFromHosts({ master, ctx, now }: Pass, { task, slot }: PendingPlacement): string | undefined {
+  const { node, reason } = groupMachine(ctx.state, task.spec);
+  if (node === undefined) return reason;
+  if (task.spec.group !== undefined) return undefined;
+  const unsaved = machineWithUnsavedData(ctx.state, { task, slot }) ?? unsavedOn(master, ctx, task, slot, now);
+  const tie =
+    unsaved === undefined
+      ? tieOf(ctx.state, task, (id) => master.condition(ctx, id, now).kind === 'ok')
+      : { node: unsaved, why: 'its newest data is there' };
+  if (tie === undefined || tie.node === node) return undefined;
+  return `it stays on ${nameOf(ctx, tie.node)} (${tie.why}), but the volumes that it mounts are on ${nameOf(ctx, node)}`;
+}
+
+/** A dependent waits for its hosts' machine, a follower for its leader's, and a host for the end of its dependents' leases. */
+function waitsForGroup(pass: Pass, item: PendingPlacement): boolean {
+  const { task, slot, dry } = item;
+  const isDependent = hostsOf(task.spec).length > 0;
+  const member = dry || task.spec.group !== undefined ? undefined : unfencedMember(pass, task);
+  const leader = isDependent ? undefined : awaitedLeader(pass, task, slot);
+  const reason =
+    (isDependent ? whyAwayFromHosts(pass, item) : undefined) ??
+    (member && `waits until ${member} has stopped`) ??
+    (leader && `it runs with ${leader}; see task-org why ${leader}`);
+  if (reason !== undefined) pass.master.wait(task, slot, reason, []);
+  return reason !== undefined;
 }
 
 function dataPlacesOf({ master, ctx }: Pass, { task, slot, text }: PendingPlacement): Pick<PlacementRequest, 'data'> {
@@ -127,7 +142,7 @@ function faultRuleOf(pass: Pass, { task, slot, need }: PendingPlacement): Pick<P
   const last = state.kind === 'assigned' ? undefined : lastHolder(task, slot);
   const returns =
     last !== undefined && ctx.facts.get(last)?.faults !== undefined && whyBoundToMachine(task) !== undefined;
-  return resumes || returns || task.spec.group !== undefined ? { faults: 'accept' } : {};
+  return resumes || returns || hostsOf(task.spec).length > 0 ? { faults: 'accept' } : {};
 }
 
 /** What an operator orders is done even where memory is short, and a slot may return to the machine that it has run on. */
@@ -151,8 +166,9 @@ function targetOf(
   now: MonoMs,
 ): Pick<PlacementRequest, 'target'> {
   const { state } = slot;
-  const withOwner = task.spec.group === undefined ? undefined : groupMachine(ctx.state, task.spec).node;
-  if (withOwner !== undefined) return { target: { to: withOwner, from: withOwner, must: true } };
+  const withHosts = groupMachine(ctx.state, task.spec).node;
+  const keepsPin = task.spec.group === undefined && !('move' in state && state.move?.to === withHosts);
+  if (withHosts !== undefined) return { target: { to: withHosts, from: withHosts, must: true, keepsPin } };
   const withData = state.kind === 'assigned' ? undefined : machineWithUnsavedData(ctx.state, { task, slot });
   const unsaved = withData ?? unsavedOn(master, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
@@ -200,8 +216,8 @@ function proposePlacement(pass: Pass, item: PendingPlacement, result: Extract<Pl
     );
     return;
   }
-  // The scheduler counted the group's members too, but they are assigned after their owner.
-  if (membersOf(ctx.state, task.spec.name).length > 0) master.fleet.discardReservation(result.node);
+  // The scheduler counted its members or its folder set too, but they are assigned after it.
+  if (dependentsOf(ctx.state, task.spec.name).length > 0) master.fleet.discardReservation(result.node);
   // A machine that shuts down stops its replicas together, so their moves must not wait for each other.
   if (need.drain && need.about !== null && !isShuttingDown(ctx.state, need.about)) {
     const move = master.drains.get(need.about);

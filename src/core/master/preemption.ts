@@ -7,7 +7,7 @@ import { reserved } from '#model/reservations.ts';
 import { shortList } from '#model/short-list.ts';
 import { taskAt } from '#model/task-update.ts';
 import type { Evictable, PlacementRequest } from '../scheduling/types.ts';
-import { groupOwner } from '../state/groups.ts';
+import { groupOwner, usersOf } from '../state/groups.ts';
 import { effectivePriority, jobOf, PREEMPTION_VERSION, withPriority } from '../state/preemption.ts';
 import { dataLocation } from '../state/data-location.ts';
 import type { ClusterState, TaskSlot } from '../state/types.ts';
@@ -57,13 +57,14 @@ export const mayWaitForRoom = ({ task: { spec }, slot }: TaskSlot): boolean =>
 export const isRetriedByJob = (state: ClusterState, { id, spec }: TaskRecord): boolean =>
   spec.onPartition === 'keep' && spec.backup === undefined && jobOf(state, id) !== undefined;
 
-/** True for a task that cannot be evicted: its data could not follow it, or it must not run a second time. */
+/** True for a task that cannot be evicted: its data could not follow it, others mount it, or it must not run a second time. */
 export function neverYields(state: ClusterState, task: TaskRecord): boolean {
   const { onNodeLoss, mode, oneOff } = task.spec;
   return (
     (onNodeLoss === 'wait' && !isRetriedByJob(state, task)) ||
     mode === 'global' ||
     oneOff !== undefined ||
+    usersOf(state, task.spec.name).length > 0 ||
     dataLocation(state, task).leftBehind.length > 0 ||
     state.catalog.hooks.some((hook) => hook.neverYields?.(task))
   );

@@ -3,7 +3,7 @@ import { sameGeneration } from '#model/generation.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { MachineFault } from '#model/machine-faults.ts';
 import { faultFor } from '#model/fault-impact.ts';
-import { withRunningMembers } from './groups.ts';
+import { withCompanions } from './groups.ts';
 import { type MasterState, nameOf, type Pass } from './master-state.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { moveCauseOf } from '#model/released/causes.ts';
@@ -56,7 +56,7 @@ export function faultVerdict(pass: Pass, at: Assignment): FaultVerdict | undefin
   if (since === undefined) return undefined;
   const { task } = at;
   const active = ctx.facts.get(at.node)?.faults?.filter(({ recovering }) => !recovering);
-  const tasks = withRunningMembers(ctx.state, task);
+  const tasks = withCompanions(ctx.state, task);
   const specs = tasks.map(({ spec }) => spec);
   const fault = specs.map((spec) => faultFor(active, spec)).find((one) => one !== undefined);
   if (fault === undefined) return undefined;

@@ -2,6 +2,7 @@ import type { NodeFacts, ReplicaFact } from '#model/facts.ts';
 import { compareGeneration, type Generation, sameGeneration } from '#model/generation.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { Move, SlotRecord, TaskRecord } from '#model/records.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { longestRunning, type ProvisionalReplica } from './provisional.ts';
@@ -11,6 +12,7 @@ import type { FailoverWait } from './types.ts';
 import type { MoveCause } from '#model/cause.ts';
 import { whyItWaits } from '#model/machine-ties.ts';
 import { closeCause, type Explanation, explainMove } from '../state/causes.ts';
+import { whySetWaitsFor } from '../state/folder-sets.ts';
 import { isShuttingDown } from '../state/shutdown.ts';
 import type { ClusterState } from '../state/types.ts';
 import { cannotFailOver, describeUnlimitedLease, unlimitedHolders } from '../state/unlimited-leases.ts';
@@ -32,6 +34,8 @@ interface Placing extends Reassignment {
   readonly drain: boolean;
   /** The slot leaves because of a fault, so it must not go to a machine with one. */
   readonly fromFault?: true;
+  /** Its machine owes a final backup, although no move was ordered. */
+  readonly handsOver?: boolean;
 }
 
 /**
@@ -161,6 +165,8 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
   const lost = (why: Explanation, mayReturn: boolean): Need => {
     if (view.task.spec.onNodeLoss === 'wait' && mayReturn)
       return { kind: 'wait', reason: `${why.reason}; the task waits for it (${whyItWaits(view.task.spec)})` };
+    const heldBack = mayReturn ? whySetWaitsFor(view.state, view.task, node) : undefined;
+    if (heldBack !== undefined) return { kind: 'wait', reason: `${why.reason}; ${heldBack}` };
     if (unlimitedHolders(view.state)(view.task, view.slot.slot) !== node)
       return adopt(view, why, node, true) ?? move(why, 'always');
     const wait = cannotFailOver(view.state, view.task.spec, node)
@@ -173,7 +179,7 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
     const need = lost(because('lost', condition.why), !condition.removed);
     if (need.kind !== 'fence' || condition.trialUntil === undefined) return need;
     // The machine may be rolling back. Closing kills its replica, which gains nothing unless another machine can take over.
-    return view.task.spec.group === undefined ? { ...need, only: 'if-placeable' } : NOTHING;
+    return hostsOf(view.task.spec).length === 0 ? { ...need, only: 'if-placeable' } : NOTHING;
   }
   if (view.provisional.length > 0 && condition.kind === 'ok') return settleProvisional(view, node, name);
   if (exclusive && view.slot.generation.epoch < view.epoch) return move(because('recovered'), 'always');
@@ -183,8 +189,8 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
     const hasDeadline = awaits !== undefined && until !== undefined && view.task.spec.onNodeLoss !== 'wait';
     return hasDeadline ? { kind: 'await', node, awaits, until } : NOTHING;
   }
-  // A member moves only with its group's owner.
-  if (view.task.spec.group !== undefined) return NOTHING;
+  // A member moves only with its group's owner, and the user of a folder with that.
+  if (hostsOf(view.task.spec).length > 0) return NOTHING;
   const bound = whyBoundToMachine(view.task);
   // A machine retries a bound task instead of reporting a failed start. It decides by the spec, which lacks the volumes
   // of the image's VOLUME paths, so for a task with those its report is ignored here.

@@ -3,7 +3,7 @@ import { isExclusive } from '#model/task-spec.ts';
 import { lastHolder } from '../state/apply-slots.ts';
 import { longestGraceMs } from '../state/restarts.ts';
 import type { Pass } from './master-state.ts';
-import { membersOf } from '../state/groups.ts';
+import { dependentsOf, membersOf } from '../state/groups.ts';
 
 // An exclusive replica keeps its lease while it stops, so that it gets its whole stop grace. This only postpones closing the
 // generation: the next one is still assigned after closing and waiting, or after proof of death (../lease/README.md).
@@ -26,8 +26,10 @@ export function closeLeaseUnlessStopping({ master, ctx, now }: Pass, task: TaskR
   // A holder does not repeat a release once the slot is closed, so a new master takes it from the record.
   if (isOfEpoch && state.cause?.kind === 'lease-released') ctx.granter.noteReleased(node, [key]);
   const canStop = isOfEpoch && master.conditionFor(ctx, { task, slot }, node, now).kind !== 'lost';
-  // The members of its group stop first.
-  const membersMs = Math.max(0, ...membersOf(ctx.state, task.spec.name).map(longestGraceMs));
+  // Its dependents stop first, each after the members of its own group.
+  const afterMembersMs = (one: TaskRecord): number =>
+    longestGraceMs(one) + Math.max(0, ...membersOf(ctx.state, one.spec.name).map(longestGraceMs));
+  const membersMs = Math.max(0, ...dependentsOf(ctx.state, task.spec.name).map(afterMembersMs));
   const until = canStop
     ? ctx.granter.stoppingUntil(key, node, membersMs + longestGraceMs(task) + STOP_SLACK_MS, now)
     : now;

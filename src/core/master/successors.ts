@@ -5,6 +5,7 @@ import { type Amount, needOfTasks } from '#model/needs.ts';
 import { roomLeftOn } from '../scheduling/room.ts';
 import type { Candidate, Evictable } from '../scheduling/types.ts';
 import { dataLocation } from '../state/data-location.ts';
+import { folderSetLedBy } from '../state/folder-sets.ts';
 import { leaderOf } from '../state/followers.ts';
 import { effectivePriority } from '../state/preemption.ts';
 import type { ClusterState, TaskSlot } from '../state/types.ts';
@@ -175,6 +176,9 @@ function unitOf(view: View, slots: readonly TaskSlot[], couldRun: Map<string, bo
     .map((one) => ({ set: dataSetOf(one.task.spec.name, one.slot.slot), at: dataLocation(state, one.task, one.slot) }))
     .sort((a, b) => Number(b.at.kind === 'replicated') - Number(a.at.kind === 'replicated'));
   const first = data[0]?.at;
+  // The leader of a folder set answers for all that must go with it.
+  const leader = slots.find((one) => folderSetLedBy(state, one.task) !== undefined);
+  const deciding = leader === undefined ? slots : [leader];
   const holders = first?.kind === 'replicated' ? first.inSync : (first?.places?.holders ?? []);
   const sizeBytes = data.reduce((sum, { at }) => sum + (at.places?.sizeBytes ?? 0), 0);
   const canStore = (node: NodeId): boolean => {
@@ -192,7 +196,7 @@ function unitOf(view: View, slots: readonly TaskSlot[], couldRun: Map<string, bo
     holders,
     mayGoOn(node) {
       const key = `${id} ${node}`;
-      const runs = couldRun.get(key) ?? slots.every((one) => couldGoOn(view, one.task, one.slot, node));
+      const runs = couldRun.get(key) ?? deciding.every((one) => couldGoOn(view, one.task, one.slot, node));
       couldRun.set(key, runs);
       return runs && canStore(node);
     },

@@ -5,6 +5,7 @@ import type { ReplicaFact } from '#model/facts.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { owesHandOver } from '../backup/hand-over.ts';
 import { lastHolder, nextGeneration } from '../state/apply-slots.ts';
@@ -165,10 +166,10 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
   }
 }
 
-/** Closes a group member's slot once its owner has left the machine. The member keeps its stop grace. */
+/** Closes a dependent's slot once one of its hosts has left the machine. The dependent keeps its stop grace. */
 function leaveWithOwner(pass: Pass, of: Pick<PendingPlacement, 'task' | 'slot' | 'text'>): boolean {
   const { state } = of.slot;
-  if (of.task.spec.group === undefined || state.kind !== 'assigned') return false;
+  if (hostsOf(of.task.spec).length === 0 || state.kind !== 'assigned') return false;
   const { node, reason } = groupMachine(pass.ctx.state, of.task.spec);
   if (node === state.node) return false;
   const need = {
@@ -179,6 +180,9 @@ function leaveWithOwner(pass: Pass, of: Pick<PendingPlacement, 'task' | 'slot' |
     close: true,
     only: 'always',
     drain: false,
+    // The user of a folder takes its own data along.
+    handsOver:
+      pass.master.condition(pass.ctx, state.node, pass.now).kind === 'ok' && !isUnrenewed(pass, of.task, of.slot),
   } as const;
   close(pass, { ...of, need, dry: true });
   return true;
@@ -361,7 +365,7 @@ export const closeCommand = ({ master, ctx }: Pass, { task, slot, need }: Pendin
   ...causeField(ctx.state, need.cause),
   evidence: evidenceAbout(ctx, need.about),
   ...(need.kind === 'fence' && need.evacuate && clusterSupports(ctx.state, 8) ? { evacuate: true } : {}),
-  ...((need.fromFault || isUnsavedAtShutdown(ctx, { task, slot })) &&
+  ...((need.fromFault || need.handsOver || isUnsavedAtShutdown(ctx, { task, slot })) &&
     task.spec.backup !== undefined && { handOver: true }),
 });
 

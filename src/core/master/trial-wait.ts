@@ -1,5 +1,6 @@
 import type { NodeId } from '#model/ids.ts';
 import { dataLocation } from '../state/data-location.ts';
+import { tasksMovedBy } from '../state/folder-sets.ts';
 import { groupOwner, membersOf } from '../state/groups.ts';
 import type { TaskSlot } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
@@ -14,7 +15,7 @@ type View = Pick<ClusterView, 'state' | 'condition'>;
 /** A group moves as a whole, so the data of each of its tasks counts. */
 function losesDataByLeaving({ state, condition }: View, { task, slot }: TaskSlot, node: NodeId): boolean {
   const owner = groupOwner(state, task.spec) ?? task;
-  return [owner, ...membersOf(state, owner.spec.name)].some((one) => {
+  return [owner, ...membersOf(state, owner.spec.name), ...tasksMovedBy(state, owner)].some((one) => {
     const data = dataLocation(state, one, one === task ? slot : undefined);
     if (data.kind !== 'replicated') return data.kind === 'backup' || data.leftBehind.length > 0;
     return !data.intact.some((other) => other !== node && condition(other).kind !== 'lost');

@@ -4,6 +4,7 @@ import type { DurationMs, NodeId, TaskId } from '#model/ids.ts';
 import { whyItWaits } from '#model/machine-ties.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
+import { describeHost, hostsOf } from '#model/task-mounts.ts';
 import { isCopy } from '#model/task-copy.ts';
 import {
   type DataDistance,
@@ -17,6 +18,8 @@ import { place } from '../scheduling/scheduling.ts';
 import { startTimes } from '../starts/start-times.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
 import { dataLocation, dataSetLocation } from '../state/data-location.ts';
+import { folderSetOf, lastMachineOf, whySetWaitsFor } from '../state/folder-sets.ts';
+import { taskNamed } from '../state/task-named.ts';
 import { pinningPaths } from '../state/host-pins.ts';
 import { jobOf, slotLabel } from '../state/preemption.ts';
 import { replicatedVolumes } from '../state/replicated-volumes.ts';
@@ -127,13 +130,34 @@ export function lostSlots(view: WhatIfView, node: NodeId) {
     view.hasMajorityWithout?.(node) ?? (groups.length > 0 ? side !== undefined : left > voters.length / 2);
   const lost = runningOn(state, node);
   const affected = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
-  const movable = affected.filter((v) => v.task.spec.group === undefined && whyNot(view, v, hasMajority) === undefined);
+  // Dependents go with their hosts, and a folder set with its leader.
+  const goesAlone = (task: TaskRecord): boolean => {
+    const leader = folderSetOf(state, task)?.leader ?? task;
+    return hostsOf(task.spec).length === 0 && (leader === task || !lost.some((v) => v.task === leader));
+  };
+  const movable = affected.filter((v) => goesAlone(v.task) && whyNot(view, v, hasMajority) === undefined);
   const known = { hasMajority, onlyThere: onlyThere(state, node, isLeft) };
   const describe = (plan: FailoverPlan): WhatIf => ({
     ...known,
     ...describePlan(view, node, affected, hasMajority, plan),
   });
   return { movable, hasMajority, isLeft, describe };
+}
+
+/** Describes a task on the lost machine that would get no other, and without which this one does not start. */
+function awaitedTask(
+  state: ClusterState,
+  task: TaskRecord,
+  lost: NodeId,
+  placed: FailoverPlan['placed'],
+): string | undefined {
+  const isDown = (one: TaskRecord | undefined): boolean =>
+    one !== undefined && lastMachineOf(one) === lost && placed.get(`${one.id}.0`)?.ok !== true;
+  const host = hostsOf(task.spec).find((name) => isDown(taskNamed(state, name)));
+  if (host !== undefined) return describeHost(task.spec, host);
+  const leader = folderSetOf(state, task)?.leader;
+  if (leader === undefined || leader === task) return undefined;
+  return [leader, taskNamed(state, task.spec.runsWith ?? '')].find(isDown)?.spec.name.concat(', which it runs with');
 }
 
 function describePlan(
@@ -161,12 +185,15 @@ function describePlan(
     const of = { task, slot: slot.slot };
     const placement = placed.get(`${task.id}.${slot.slot}`);
     const waits = whyNot(view, v, hasMajority);
-    if (placement === undefined || !placement.ok)
+    const awaited = awaitedTask(state, task, node, placed);
+    if (placement === undefined || !placement.ok || awaited !== undefined)
       return {
         ...of,
         to: null,
-        reason: waits ?? placement?.reason ?? `it waits for its group's owner ${task.spec.group}`,
-        rejections: placement?.rejections ?? [],
+        reason:
+          waits ??
+          (placement?.ok === false ? placement.reason : `it waits for ${awaited ?? 'the tasks that it runs with'}`),
+        rejections: placement?.ok === false ? placement.rejections : [],
         data: v.data.kind,
         expectedMs: null,
       };
@@ -229,7 +256,9 @@ export function couldGoOn(
     fleet.hold(`${taskId}.${slot}`, node, state.tasks.get(taskId), false);
   const candidate = fleet.candidate({ state, facts }, node);
   if (candidate === undefined) return false;
-  const group = withGroups(state, [requestOf(state, { task, slot })]).map((one) => withBarredMachines(state, one));
+  const group = withGroups(state, [requestOf(state, { task, slot })], { fleet, isReachable: (id) => id === node })
+    .filter(({ isOptional }) => !isOptional)
+    .map((one) => withBarredMachines(state, one));
   const requests = withHostPaths({ state, facts }, group, [candidate], (id) => id === node);
   return place(requests, [candidate], { imagesElsewhere: group.map(({ spec }) => spec.image) }).every(({ ok }) => ok);
 }
@@ -277,6 +306,9 @@ function whyNot(
   const isHandedOver = isPlanned === true && task.spec.backup !== undefined;
   if (!isHandedOver && machineWithUnsavedData(state, { task, slot }) !== undefined)
     return 'it waits for its machine, because its volumes are not replicated';
+  const heldBack =
+    slot.state.kind === 'assigned' && !isPlanned ? whySetWaitsFor(state, task, slot.state.node) : undefined;
+  if (heldBack !== undefined) return heldBack;
   if (data.kind === 'backup-only') return 'no other live machine has an in-sync copy of its volumes';
   if (data.stuck) return 'no other machine in reach holds its data';
   if (!hasMajority && isExclusive(task.spec))

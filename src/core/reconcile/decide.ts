@@ -1,6 +1,7 @@
 import { backoffMs } from '#model/backoff.ts';
 import { stopsWhenUnhealthy, UNCHECKED_SERVES_AFTER_MS } from '#model/first-check.ts';
 import { assertNever, monoMs } from '#model/ids.ts';
+import { foldersOf } from '#model/task-mounts.ts';
 import { isService } from '#model/task-stack.ts';
 import {
   afterExit,
@@ -18,7 +19,7 @@ import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import { isExcusedByLoad, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
 import { detachedJoiners, waitsForNamespaces, withJoined } from './namespaces.ts';
-import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
+import { orderStops, waitsForGroup, whyOrphaned } from './groups.ts';
 import type { DesiredReplica, EventOf } from './types.ts';
 
 // The per-replica decisions of reconciliation: compares the desired with the observed state, and emits starts, stops
@@ -36,7 +37,11 @@ export function settle(ctx: ReconcileState): void {
       ctx.waiting.add(replica);
     else ctx.waiting.delete(replica);
   }
-  for (const replica of orphanedMembers(ctx)) stop(ctx, replica, ctx.leaseValid(replica), "its group's owner stops");
+  // The user of a folder may own a group, whose members then stop too.
+  for (const replica of [...ctx.members].sort((a, b) => Number(!!a.spec?.group) - Number(!!b.spec?.group))) {
+    const reason = whyOrphaned(ctx, replica);
+    if (reason !== undefined) stop(ctx, replica, ctx.leaseValid(replica), reason);
+  }
   for (const replica of detachedJoiners(ctx))
     stop(ctx, replica, ctx.leaseValid(replica), 'the container whose namespaces it shares stops');
   orderStops(ctx);
@@ -138,9 +143,12 @@ function repeatRelease(ctx: ReconcileState, replica: Replica): void {
 function clear(ctx: ReconcileState, replica: Replica): void {
   // Until the runtime's first listing, it is unknown what exists there.
   if (!ctx.listed.has(replica.runtime)) return;
-  // A follower that waited here for its leader may have data, which is handed over as part of a stop.
-  const mayHandOver = replica.spec?.runsWith !== undefined && replica.spec.backup !== undefined;
-  if (replica.present || replica.startOut || mayHandOver) stop(ctx, replica, false, 'left over');
+  // A task that waited here for its leader or its folder task may have data, which is handed over as part of a stop.
+  const { spec } = replica;
+  const mayHandOver = spec?.backup !== undefined && (spec.runsWith !== undefined || foldersOf(spec).length > 0);
+  // An older replica of the slot that is still stopping may write yet, and hands the data over itself.
+  if (replica.present || replica.startOut || (mayHandOver && !ctx.slotBusy(replica)))
+    stop(ctx, replica, false, 'left over');
   else gone(ctx, replica);
 }
 

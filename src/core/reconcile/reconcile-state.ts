@@ -36,7 +36,7 @@ export class ReconcileState {
   readonly waiting = new Set<Replica>();
   /** Ended replicas whose end is committed, oldest first. */
   readonly kept = new Set<Replica>();
-  /** Replicas that belong to a group, and the stops of owners that wait for them. */
+  /** Replicas that mount the volumes of a group's owner or a folder task, and the stops of those that wait for them. */
   readonly members = new Set<Replica>();
   /** Replicas that join the namespaces of another. */
   readonly joiners = new Set<Replica>();

@@ -1,3 +1,4 @@
+import { hostsOf } from '#model/task-mounts.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type WallMs } from '#model/ids.ts';
@@ -251,7 +252,7 @@ function onDesired(ctx: ReconcileState, event: EventOf<'desired'>, first: boolea
     if (!sameGeneration(replica.key.generation, desired.generation)) promote(ctx, replica, desired);
     replica.spec = desired.spec;
     replica.isMeasured = desired.isMeasured === true;
-    if (desired.spec.group !== undefined) ctx.members.add(replica);
+    if (hostsOf(desired.spec).length > 0) ctx.members.add(replica);
     if (desired.spec.namespaces !== undefined) ctx.joiners.add(replica);
     replica.exclusive = desired.exclusive;
     // A replica found without a record was released in case it had a lease. That binds only exclusive replicas.

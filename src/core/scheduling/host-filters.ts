@@ -47,6 +47,12 @@ export const HOST_FILTERS: readonly Filter[] = [
     summary: (slot, one) => `${one ? 'lacks' : 'lack'} its data, which is in ${slot.request.pin?.data}`,
   },
   {
+    name: 'tie',
+    passes: ({ request: { tie } }, { candidate }) => tie === undefined || tie.node === candidate.id,
+    reason: (slot) => `is not the machine that it stays on (${slot.request.tie?.why})`,
+    summary: (slot, one) => `${one ? 'is' : 'are'} not the machine that it stays on (${slot.request.tie?.why})`,
+  },
+  {
     name: 'allow-list',
     passes: (slot, machine) => slot.grants.length === 0 || notAllowed(slot, machine).length === 0,
     reason: (slot, machine) => {

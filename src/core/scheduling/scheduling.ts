@@ -22,6 +22,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { reserved } from '#model/reservations.ts';
 import { addNeeds, NO_NEED } from '#model/needs.ts';
 import { formatBytes } from '#model/human-units.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { NOMINAL_CORES, neededOn, roomLeftOn, roomOf } from './room.ts';
 
@@ -112,15 +113,26 @@ const scratchCopy = ({ candidate, ...rest }: Machine): Machine => ({
 function placeGroup(group: readonly Prepared[], machines: readonly Machine[]): Placement[] {
   const first = group[0] as Prepared;
   const members = first.request.group?.colocate ? FAULT_RULE.forColocated(group, machines) : group;
-  const placeAll = (on: readonly Machine[]): Placement[] => members.map((member) => placeOne(member, on, FILTERS));
+  const placeAll = (on: readonly Machine[]): Placement[] =>
+    members
+      .filter(({ request }) => !on.some(({ candidate }) => candidate.id === request.heldOn))
+      .map((member) => placeOne(member, on, FILTERS));
   const whole = { ...first, need: group.reduce((sum, { need }) => addNeeds(sum, need), NO_NEED) };
-  const choices = first.request.group?.colocate
+  const choices: (readonly Machine[])[] = first.request.group?.colocate
     ? machines.toSorted((a, b) => compareScore(scoreOf(whole, a), scoreOf(whole, b))).map((machine) => [machine])
     : [machines];
   const rejections: Rejection[] = [];
   let cause: string | undefined;
+  if (members.some(({ request }) => request.isOptional)) {
+    const leftOut = new Map(choices.map((on) => [on, placeAll(on.map(scratchCopy)).filter(({ ok }) => !ok).length]));
+    const offTarget = (on: readonly Machine[]): number =>
+      Number(!on.some(({ candidate }) => isTarget(first.request, candidate.id)));
+    choices.sort((a, b) => offTarget(a) - offTarget(b) || (leftOut.get(a) ?? 0) - (leftOut.get(b) ?? 0));
+  }
   for (const choice of choices) {
-    const failed = placeAll(choice.map(scratchCopy)).find((placement) => !placement.ok);
+    const failed = placeAll(choice.map(scratchCopy))
+      .filter((placement) => !placement.ok)
+      .find(({ request }) => !request.isOptional);
     if (failed === undefined) return placeAll(choice);
     cause ??= `${failed.request.spec.name}: ${choices.length > 1 ? failed.rejections[0]?.reason : failed.reason}`;
     rejections.push(...failed.rejections);
@@ -197,7 +209,7 @@ const COPIES_TO_WRITE = { none: 0, held: 1, elsewhere: 2 } as const;
 /** False where the data is already in place: a disk that fills up is handled as a machine fault. */
 function lacksDiskSpace(request: PlacementRequest, { id, freeDiskBytes }: Candidate): boolean {
   const data = dataScore(request, id);
-  const hasData = request.data !== undefined || request.spec.volumes.length > 0;
+  const hasData = request.data !== undefined || ownMounts(request.spec).length > 0;
   if (!hasData || freeDiskBytes === undefined || request.inSync !== undefined || data === 'ready' || data === 'ahead')
     return false;
   return freeDiskBytes < DISK_HEADROOM_BYTES + COPIES_TO_WRITE[data] * (request.data?.sizeBytes ?? 0);

@@ -76,9 +76,21 @@ export interface PlacementRequest {
   /** Whether to use a machine with a fault that affects the task. Absent: only if no other machine suits the task. */
   readonly faults?: 'accept' | 'refuse';
   /** An operator's move from `from` to `to` (null: any other machine). Without `must`, only a preference. */
-  readonly target?: { readonly to: NodeId | null; readonly from: NodeId; readonly must: boolean };
+  readonly target?: {
+    readonly to: NodeId | null;
+    readonly from: NodeId;
+    readonly must: boolean;
+    /** No operator has chosen `to`, so the slot's host paths still pin it. */
+    readonly keepsPin?: boolean;
+  };
+  /** The only machine that it runs on, and why, as a clause. */
+  readonly tie?: { readonly node: NodeId; readonly why: string } | undefined;
   /** Requests with the same id are placed all or not at all; with `colocate`, on one machine. */
   readonly group?: { readonly id: string; readonly colocate: boolean };
+  /** Its colocated group is placed even where this slot does not fit, but prefers a machine where it does. */
+  readonly isOptional?: boolean;
+  /** The machine that counts this slot of a colocated group already. It gets no answer if the group goes there. */
+  readonly heldOn?: NodeId | undefined;
   /** Absent if the slot has no data that moves with it. */
   readonly data?: DataPlaces | undefined;
   /** If the slot fits nowhere, replicas of lower priority may be evicted. */

@@ -31,6 +31,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import { discardVolumesOf } from './replicated-volumes.ts';
 import { awaitFirstBackups, openTrash } from './trash.ts';
 import { granteeId, ownGrants } from './host-grants.ts';
+import { usersOf, whyFoldersStay } from './groups.ts';
 import { dropPins } from './host-pins.ts';
 import { SHARED_VOLUMES_SINCE, whySharedTaskStays } from '#model/shared-volumes.ts';
 import type { EndCause } from '#model/cause.ts';
@@ -200,6 +201,8 @@ const withoutCompletion = ({ hasCompleted: _, ...task }: TaskRecord): TaskRecord
 function renameFault(change: Change, before: TaskRecord, spec: TaskSpec): ApplyResult | undefined {
   const { name, backup } = before.spec;
   if (spec.name === name) return undefined;
+  if (usersOf(change.state, name).length > 0)
+    return refused('refused', `other tasks mount the volume of ${name} by its name, which cannot change`);
   if (backup !== undefined || spec.backup !== undefined)
     return refused('refused', `the data of task ${name} is kept by its name, which cannot change`);
   return dataSetsOf(change.state, spec.name).length === 0
@@ -293,6 +296,8 @@ export function taskRemove(change: Change, command: CommandOf<'task.remove'>, ca
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
   const stays = whySharedTaskStays(before, data === true);
   if (stays !== undefined && clusterSupports(change.state, SHARED_VOLUMES_SINCE)) return refused('refused', stays);
+  const isInUse = change.isChecked ? undefined : whyFoldersStay(change.state, [before]);
+  if (isInUse !== undefined) return refused('refused', isInUse);
   const { name } = before.spec;
   const hasData = (): boolean => before.spec.backup !== undefined || dataSetsOf(change.state, name).length > 0;
   if (data && trash && hasData())

@@ -4,7 +4,7 @@ import { LIMITS } from '#model/limits.ts';
 import type { ClusterEvent, Decision, PeerRecord, SlotRecord, SubmissionVerdict, TaskRecord } from '#model/records.ts';
 import { dataKey, decisionKey, eventKey, peerKey, slotKey, taskKey, taskMeta, verdictKey } from './keys.ts';
 import type { Change, ClusterState, SlotRef, SlotText } from './types.ts';
-import { invalidateGroups } from './groups.ts';
+import { updateLinks } from './groups.ts';
 import { discardVolume } from './replicated-volumes.ts';
 
 // The write operations for applying a command. Each updates a map, its indexes and the durable puts together. Records
@@ -53,8 +53,7 @@ export function putTask(change: Change, before: TaskRecord | undefined, after: T
   if (after === undefined) change.state.tasks.delete(id);
   else change.state.tasks.set(id, after);
   putTaskName(change.state, before, after);
-  if (before?.spec.group !== after?.spec.group || before?.spec.runsWith !== after?.spec.runsWith)
-    invalidateGroups(change.state);
+  updateLinks(change.state, before?.spec, after?.spec);
   putTaskMeta(change, id, before, after);
   const slots = Math.max(before?.slots.length ?? 0, after?.slots.length ?? 0);
   const sameDesire = before?.desired === after?.desired;

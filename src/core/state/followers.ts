@@ -1,6 +1,7 @@
 import type { TaskId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { dataLocation } from './data-location.ts';
+import { folderSetOf, folderSets } from './folder-sets.ts';
 import { groupOwner, membersOf, tasksWith } from './groups.ts';
 import { taskNamed } from './task-named.ts';
 import type { ClusterState } from './types.ts';
@@ -20,9 +21,15 @@ function nextLeader(state: ClusterState, owner: TaskRecord): TaskRecord | undefi
   return named && ownerOrSelf(state, named);
 }
 
-/** The last task in the chain of `runsWith`, if it is meant to run. Tasks that follow each other in a circle have none. */
+/**
+ * The leader of its folder set, or else the last task in the chain of `runsWith`, if that is meant to run. Tasks that follow each other
+ * in a circle have none.
+ */
 export function leaderOf(state: ClusterState, task: TaskRecord): TaskRecord | undefined {
-  if (task.spec.group !== undefined || tasksWith(state, 'runsWith').size === 0) return undefined;
+  if (task.spec.group !== undefined) return undefined;
+  const set = folderSetOf(state, task);
+  if (set !== undefined) return set.leader.id === task.id ? undefined : set.leader;
+  if (tasksWith(state, 'runsWith').size === 0) return undefined;
   const seen = new Set<TaskId>([task.id]);
   let leader: TaskRecord | undefined;
   for (let next = nextLeader(state, task); next !== undefined; next = nextLeader(state, next)) {
@@ -36,12 +43,16 @@ export function leaderOf(state: ClusterState, task: TaskRecord): TaskRecord | un
 
 /** By the leader's id, in a fixed order. */
 export function followersByLeader(state: ClusterState): Map<TaskId, TaskRecord[]> {
-  const byLeader = new Map<TaskId, TaskRecord[]>();
+  const sets = folderSets(state);
+  const inSets = new Set(sets.flatMap(({ leader, others }) => [leader, ...others]));
+  const byLeader = new Map<TaskId, TaskRecord[]>(
+    sets.map(({ leader, others }) => [leader.id, others.filter(({ spec }) => spec.group === undefined)]),
+  );
   for (const id of [...tasksWith(state, 'runsWith').values()].flat().sort()) {
     const task = state.tasks.get(id);
     const follower = task && ownerOrSelf(state, task);
-    const leader = follower?.desired === 'running' ? leaderOf(state, follower) : undefined;
-    if (follower === undefined || leader === undefined) continue;
+    const leader = follower?.desired === 'running' && !inSets.has(follower) ? leaderOf(state, follower) : undefined;
+    if (follower === undefined || leader === undefined || inSets.has(leader)) continue;
     byLeader.set(leader.id, [...new Set([...(byLeader.get(leader.id) ?? []), follower])]);
   }
   return byLeader;

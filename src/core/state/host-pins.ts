@@ -74,8 +74,10 @@ export function dropPins(change: Change, task: string): void {
   for (const id of ids.sort()) hostPins.delete(change, id);
 }
 
+const movedTo = ({ target }: PlacementRequest) => (target?.keepsPin ? undefined : target?.to);
+
 /** Restricts a placement request to the pinned machine and the target of an operator's move. */
-function withHostPin(state: ClusterState, request: PlacementRequest, moveTo = request.target?.to): PlacementRequest {
+function withHostPin(state: ClusterState, request: PlacementRequest, moveTo = movedTo(request)): PlacementRequest {
   if (request.spec.binds === undefined) return request;
   const pin = hostPins.get(state, `${request.spec.name}.${request.slot}`);
   const path = pinningPaths(request.spec).find((one) => pin?.paths.includes(one));
@@ -90,6 +92,6 @@ function withHostPin(state: ClusterState, request: PlacementRequest, moveTo = re
 /** Members of a group follow the move of its owner. */
 export function withHostPins(state: ClusterState, requests: readonly PlacementRequest[]): readonly PlacementRequest[] {
   if (hostPins.all(state).size === 0) return requests;
-  const moves = new Map(requests.map(({ spec, target }) => [spec.name, target?.to]));
+  const moves = new Map(requests.map((request) => [request.spec.name, movedTo(request)]));
   return requests.map((request) => withHostPin(state, request, moves.get(request.spec.group ?? '')));
 }

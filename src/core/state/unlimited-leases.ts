@@ -8,6 +8,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { defineCommand, defineRecord } from './descriptors.ts';
+import { foldersOf } from '#model/task-mounts.ts';
 import { groupOwner } from './groups.ts';
 import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
@@ -58,6 +59,8 @@ export function unlimitedHolders(state: ClusterState): (task: TaskRecord, slot: 
 export function cannotFailOver(state: ClusterState, own: TaskSpec, node?: NodeId): boolean {
   const spec = groupOwner(state, own)?.spec ?? own;
   const isReplaceable = spec.job !== undefined || spec.mode === 'global' || isCopy(spec);
+  // Its folder task may fail over without it, and has to wait for its lease.
+  if (foldersOf(own).length + foldersOf(spec).length > 0) return false;
   // Another task may be given the address.
   if (isReplaceable || own.oneOff || own.address !== undefined) return false;
   if (spec.onNodeLoss === 'wait') return true;

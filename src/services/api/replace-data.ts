@@ -1,6 +1,6 @@
 import { recordInstant } from '#core/backup/instants.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { membersOf } from '#core/state/groups.ts';
+import { dependentsOf } from '#core/state/groups.ts';
 import {
   beginReplacement,
   endReplacement,
@@ -127,11 +127,11 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
       else await propose(stopForReplacement.create(metaOf(ctx), { id, tasks: idsOf(wave) }));
       await settleAll(wave.map((task) => untilGone(ctx, task, SLOW_STOP_HINT)));
     }
-    // The members of a group stop with its owner.
+    // The members of a group stop with its owner, and the users of a folder task with that.
     const owners = sets.flatMap((set) => ownerOf(peer.state(), set)?.task ?? []);
     await settleAll(
       owners
-        .flatMap(({ spec }) => membersOf(peer.state(), spec.name))
+        .flatMap(({ spec }) => dependentsOf(peer.state(), spec.name))
         .map((one) => untilGone(ctx, one, SLOW_STOP_HINT)),
     );
     const warnings = (await settleAll(sets.map((set) => saveLastWrites(ctx, set, readsData ? OR_ELSE : {})))).flat();

@@ -14,6 +14,7 @@ import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '#core/state/groups.ts';
 import { pinningPaths } from '#core/state/host-pins.ts';
 import { dataLocation } from '#core/state/data-location.ts';
+import { folderSetLedBy, folderSetOf, residentsOfSet, tieOf } from '#core/state/folder-sets.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
@@ -46,7 +47,7 @@ export function moveRoutes(app: Routes, ctx: ApiContext): void {
       const what = `move of ${spec.name}`;
       if (!request.body.cancel) await expectNoConflict(ctx, what, { kind: 'move', tasks: [id] });
       const named = findTask(peer, id);
-      const task = groupOwner(peer.state(), named.spec) ?? named;
+      const task = movedFor(peer.state(), named);
       const slot = task === named ? (request.body.slot ?? 0) : 0;
       const { to, memory = false, withoutData = false, cancel = false } = request.body;
       const record = task.slots[slot];
@@ -70,6 +71,7 @@ export function moveRoutes(app: Routes, ctx: ApiContext): void {
       if (cancel) return await move(state.node);
       if (!withoutData)
         for (const one of [task, ...membersOf(peer.state(), task.spec.name)]) expectDataGoesAlong(peer.state(), one);
+      expectSetCanMove(peer.state(), task, state.node);
       const data = dataLocation(peer.state(), task, record);
       if (data.kind === 'replicated') {
         // Saved memory is part of a backup, and this move restores none.
@@ -88,6 +90,28 @@ export function moveRoutes(app: Routes, ctx: ApiContext): void {
       return await move(null);
     },
   );
+}
+
+/** A group moves through its owner, and a folder set through its leader. A task that is tied to its machine moves only when it is named. */
+function movedFor(state: ClusterState, named: TaskRecord): TaskRecord {
+  const leader = tieOf(state, named, () => true) === undefined ? folderSetOf(state, named)?.leader : undefined;
+  return leader ?? groupOwner(state, named.spec) ?? named;
+}
+
+function expectSetCanMove(state: ClusterState, leader: TaskRecord, from: NodeId): void {
+  const set = folderSetLedBy(state, leader);
+  for (const task of set === undefined ? [] : residentsOfSet(set)) {
+    const tie = tieOf(state, task, () => true);
+    const { name } = task.spec;
+    if (tie?.node === from)
+      throw new TaskOrgError(
+        'refused',
+        `${leader.spec.name} runs with ${name}, which stays on its machine (${tie.why})`,
+        {
+          hint: `move them all with task-org migrate ${name} --to NODE, or stop ${name} first`,
+        },
+      );
+  }
 }
 
 function expectDataGoesAlong(state: ClusterState, task: TaskRecord): void {

@@ -19,6 +19,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow, untilApplied } from './context.ts';
 import type { ClusterView } from '#core/master/cluster-view.ts';
 import { meetsAnyMachine } from '#core/master/place-on-cluster.ts';
+import { whyFoldersStay } from '#core/state/groups.ts';
 import { withDefaultExclusivity } from './default-exclusive.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
@@ -246,7 +247,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
     }),
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const stays = whySharedTaskStays(task, request.query.volumes === true);
+      const stays = whySharedTaskStays(task, request.query.volumes === true) ?? whyFoldersStay(peer.state(), [task]);
       if (stays !== undefined) throw new TaskOrgError('refused', stays);
       const view = viewTask(look(peer, new Map()), task);
       const hasExited = view.slots.every(

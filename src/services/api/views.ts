@@ -3,7 +3,7 @@ import { adoptionPhase } from '#core/state/adoptions.ts';
 import { describeUnsavedData, machineWithUnsavedData } from '#core/state/unsaved-data.ts';
 import { groupOwner } from '#core/state/groups.ts';
 import { knownName, PEER_ID } from '#core/state/peer-name.ts';
-import { isReproducible } from '#model/task-mounts.ts';
+import { isReproducible, ownMounts } from '#model/task-mounts.ts';
 import { owesHandOver } from '#core/backup/hand-over.ts';
 import { lostWithMachine } from '#core/backup/history-loss.ts';
 import { describeFailoverWait } from '#core/master/trial-wait.ts';
@@ -201,7 +201,7 @@ function viewPort(
 
 /** The task whose restores decide what this one finds in its volumes: its group's owner, if it has one. */
 export const dataOwner = (peer: Pick<Peer, 'state'>, task: TaskRecord): TaskRecord | undefined =>
-  task.imageVolumes !== undefined || !task.spec.volumes.every(isReproducible)
+  task.imageVolumes !== undefined || !ownMounts(task.spec).every(isReproducible)
     ? groupOwner(peer.state(), task.spec)
     : undefined;
 

@@ -11,7 +11,7 @@ import { checkKeptData, revertedSpec, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
 import { type Revision, sameReplicas } from './model.ts';
 import type { RollbackView } from './schemas.ts';
-import { holdsVolume, isReproducible, ownDataVolumes } from '#model/task-mounts.ts';
+import { holdsVolume, isReproducible, ownDataVolumes, ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { referencesOf, type SecretKind } from '#model/task-secrets.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -25,7 +25,7 @@ function haveVolumesMoved(state: ClusterState, now: TaskSpec, old: TaskSpec): bo
   const holders = [...state.tasks.values()]
     .map(({ spec }) => spec)
     .filter((spec) => spec.stack === stack && spec.backup);
-  return old.volumes
+  return ownMounts(old)
     .filter((volume) => !isReproducible(volume))
     .some(({ name }) => {
       const names = holders.filter((spec) => holdsVolume(spec, name)).map((spec) => spec.name);

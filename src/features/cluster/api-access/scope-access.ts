@@ -68,10 +68,11 @@ const DESCRIPTIONS: { readonly [Field in keyof TaskSpec]?: Describe } = {
       readOnly && READ_ONLY,
     ),
   ),
-  volumes: items('volumes', ({ name, importedFrom, subPath, seed, readOnly }, { scope, stack }) =>
+  volumes: items('volumes', ({ name, from, importedFrom, subPath, seed, readOnly }, { scope, stack }) =>
     entry(
       'volumes',
       name,
+      from && `of task ${from}`,
       importedFrom && `from ${quoteWord(importedFrom)}`,
       subPath !== undefined && subPath !== SEED_CONTENT && `only ${quoteWord(subPath)}`,
       seed?.startsWith(scope.lookups.seedPrefix(stack)) === false && `files ${seed}`,

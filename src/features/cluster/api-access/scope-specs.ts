@@ -119,7 +119,7 @@ const isVolumeOwner = (spec: TaskSpec): boolean =>
 
 function volumeProblem({ scope, stack, spec }: Subject, volume: TaskSpec['volumes'][number]): ReturnType<Rule> {
   const { name, seed, subPath, importedFrom, from } = volume;
-  if (from !== undefined) return `${name} is a volume of the task ${from}`;
+  if (from !== undefined && taskNameProblem(scope, stack, from)) return `${name} is a volume of the task ${from}`;
   const isBind = name.startsWith(`${stack}-`);
   if (!isBind && !name.startsWith(`${stack}_`) && (name !== MEMBER_VOLUMES || spec.runtime !== 'process'))
     return `${name} is not a volume of the stack`;

@@ -13,6 +13,7 @@ import type { NodeId } from '#model/ids.ts';
 import { plannedBackupRoom } from '#storage/blobs/space-keeper.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import { type DataSetUsage, type DiskUsage, MAX_LISTED_SETS } from './schemas.ts';
 
 // Reports what uses this machine's disk. Tasks' files and chunks are never listed: their sizes come from the records and from a sample.
@@ -130,7 +131,7 @@ function* recordedAmounts(state: ClusterState, self: NodeId, stamps: readonly Lo
     yield [id, isStandby ? { standbyBytes: backup.sizeBytes } : { volumeBytes: backup.sizeBytes }];
   }
   for (const { spec, slots } of state.tasks.values())
-    for (const { slot, state: slotState } of spec.volumes.length > 0 && spec.group === undefined ? slots : []) {
+    for (const { slot, state: slotState } of ownMounts(spec).length > 0 && spec.group === undefined ? slots : []) {
       const id = dataSetOf(spec.name, slot);
       const isCounted = measured.has(id) || replicatedVolumes.get(state, id) !== undefined;
       if (slotState.kind === 'assigned' && slotState.node === self && !isCounted) yield [id, { unmeasuredVolumes: 1 }];

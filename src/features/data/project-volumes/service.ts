@@ -1,10 +1,10 @@
 import type { FastifyRequest } from 'fastify';
 import { localExpiry } from '#services/local-expiry.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
-import { groupOwner } from '#core/state/groups.ts';
+import { taskNamed } from '#core/state/task-named.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { isShared } from '#model/task-mounts.ts';
+import { describeHost, hostsOf, volumesFrom } from '#model/task-mounts.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { BlobService, StoredSnapshot } from '#storage/blobs/types.ts';
@@ -133,8 +133,7 @@ export function createProjectVolumeService(
       // A path inside a volume has to exist before the container is created.
       bringsAll: async (replica, signal) =>
         replica.spec.volumes.every(({ subPath }) => subPath === undefined) && (await hooks.bringsAll(replica, signal)),
-      aroundStart: ({ spec, taskId }, runtime, signal, start) =>
-        spec.group === undefined ? start() : writers.start(spec.group, taskId, runtime, signal, start),
+      aroundStart: ({ spec, taskId }, _runtime, signal, start) => writers.start(taskId, spec, signal, start),
     },
   };
 }
@@ -146,16 +145,20 @@ async function withSharedVolumes(
   signal: AbortSignal,
 ): Promise<DesiredReplica> {
   const { spec } = replica;
-  if (spec.group === undefined) return replica;
-  const owner = groupOwner(ctx.peer.state(), spec);
-  const ownerReplica = owner && withDataRoot({ ...replica, taskId: owner.id, slot: 0, spec: owner.spec });
-  const parts = ownerReplica && (await ctx.runtime(ownerReplica.spec.runtime)?.dataParts(ownerReplica, signal));
+  if (hostsOf(spec).length === 0) return replica;
+  // The user of a folder may have a replicated volume of its own.
+  const { dataRoot: _own, ...common } = replica;
   const sharedVolumes = new Map<string, string>();
-  for (const { name } of spec.volumes.filter((volume) => isShared(spec, volume))) {
-    const part = parts?.find((one) => one.name === `volume/${name}`);
-    if (part === undefined)
-      throw new TaskOrgError('not_found', `its group's owner ${spec.group} has no volume ${name}`);
-    sharedVolumes.set(name, part.path);
+  for (const hostName of hostsOf(spec)) {
+    const host = taskNamed(ctx.peer.state(), hostName);
+    const hostReplica = host && withDataRoot({ ...common, taskId: host.id, slot: 0, spec: host.spec });
+    const parts = hostReplica && (await ctx.runtime(hostReplica.spec.runtime)?.dataParts(hostReplica, signal));
+    for (const { name } of volumesFrom(spec, hostName)) {
+      const part = parts?.find((one) => one.name === `volume/${name}`);
+      if (part === undefined)
+        throw new TaskOrgError('not_found', `${describeHost(spec, hostName)} has no volume ${name}`);
+      sharedVolumes.set(name, part.path);
+    }
   }
   return { ...replica, sharedVolumes };
 }

@@ -4,7 +4,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { hostMountTargets } from '#model/task-container.ts';
-import { isReproducible, isShared, holdsVolume } from '#model/task-mounts.ts';
+import { holdsVolume, isReproducible, isShared, ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { isProjectVolume } from './document.ts';
 import { isAddedOwner } from './grouping.ts';
@@ -93,7 +93,7 @@ const notBackedUp = (what: string, task: string): TaskOrgError =>
 /** A service that is not deployed now follows its volumes into their group. */
 function regroup(spec: TaskSpec, specs: readonly TaskSpec[], moves: readonly Move[]): TaskSpec[] {
   const leaving = moves.filter(({ from }) => from === holderOf(spec));
-  const mounted = spec.volumes.filter((volume) => !isReproducible(volume));
+  const mounted = ownMounts(spec).filter((volume) => !isReproducible(volume));
   const own = leaving.find(({ volume }) => mounted.some(({ name }) => name === volume));
   const isOwnerGone = spec.group !== undefined && !specs.some(({ name }) => name === spec.group);
   const move = own ?? (isOwnerGone ? leaving[0] : undefined);

@@ -5,6 +5,7 @@ import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { type BackupRecord, dataSetOf } from '#model/backups.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { MountContext } from './context.ts';
 import { newestOf, partsIn, withRestored } from './stored-volumes.ts';
@@ -22,7 +23,8 @@ interface Job {
 }
 
 const tasksIn = (moves: readonly Move[]): string[] => [...new Set(moves.flatMap(({ from, to }) => [from, to]))];
-const declares = (spec: TaskSpec, part: string): boolean => spec.volumes.some(({ name }) => part === `volume/${name}`);
+const declares = (spec: TaskSpec, part: string): boolean =>
+  ownMounts(spec).some(({ name }) => part === `volume/${name}`);
 
 /** Fetches what `buildTransfer` will read while the services still run, so that their downtime covers only the last changes. */
 export async function prefetchTransfer(ctx: MountContext, moves: readonly Move[], signal: AbortSignal): Promise<void> {

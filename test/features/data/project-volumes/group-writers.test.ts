@@ -1,6 +1,6 @@
 import { mkdirSync } from 'node:fs';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { invalidateGroups } from '#core/state/groups.ts';
+import { updateLinks } from '#core/state/groups.ts';
 import { groupWriters } from '#features/data/backup/service/group-writers.ts';
 import { nodeId, taskId } from '#model/ids.ts';
 import type { Runtime } from '#ports/runtime.ts';
@@ -26,16 +26,17 @@ test.each([false, true])('a backup pauses the whole group and delays starts (a p
   };
   const { latest, task } = cluster.records;
   const id = taskId('member');
-  latest.tasks.set(id, { ...task, id, spec: { ...task.spec, name: id, group: task.spec.name } });
-  invalidateGroups(latest);
+  const spec = { ...task.spec, name: id, group: task.spec.name };
+  latest.tasks.set(id, { ...task, id, spec });
+  updateLinks(latest, undefined, spec);
   const log: string[] = [];
   const who = (replica: string) => (replica === id ? id : 'owner');
   let start: Promise<unknown> | undefined;
-  const runtime: Runtime = Object.assign(ctx.runtime('process') as Runtime, {
+  Object.assign(ctx.runtime('process') as Runtime, {
     list: async () => [id, 'stranger'].map((name) => ({ replicaId: name, taskId: name, running: true })),
     pause: async (replica: string) => {
       log.push(`pause ${who(replica)}`);
-      start ??= groupWriters(ctx).start(task.spec.name, id, runtime, never, async () => log.push('start'));
+      start ??= groupWriters(ctx).start(id, spec, never, async () => log.push('start'));
       if (fails && replica === id) throw new Error('cannot pause');
     },
     resume: async (replica: string) => void log.push(`resume ${who(replica)}`),

@@ -17,7 +17,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { localDataPaths } from '#model/host-paths.ts';
 import { pinFor } from '#model/image-pin.ts';
 import { MEMBER_VOLUMES, type Volume, volumesOf } from '#model/image-volumes.ts';
-import { holdsVolume, isReproducible } from '#model/task-mounts.ts';
+import { holdsVolume, isReproducible, ownMounts } from '#model/task-mounts.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
 import { dataOwnersOf, stacks, stackTasks } from '#features/applications/compose/model.ts';
@@ -143,14 +143,14 @@ async function volumesIn(ctx: EjectContext, set: DataSetId): Promise<StoredVolum
   const inMembers = (await partsOf(ctx, set))?.includes(`volume/${MEMBER_VOLUMES}`);
   const { taskName: owner, slot: ownSlot } = partsOfDataSet(set);
   for (const task of stackTasks(ctx.api.driver.peer.state(), ctx.stack)) {
-    const { name, group, volumes } = task.spec;
+    const { name, group } = task.spec;
     const mark = ({ name: volume, path: target }: Volume, path: string, slot: number): void => {
       const { sizeBytes = 0 } = found.get(path) ?? {};
       found.set(path, { set, path, volume, target, task: name, slot, sizeBytes, isEmpty: false });
     };
     for (const volume of name === owner ? volumesOf(task) : [])
       if (found.has(`volume/${volume.name}`)) mark(volume, `volume/${volume.name}`, ownSlot);
-    for (const volume of group === owner && inMembers ? volumesOf(task).slice(volumes.length) : [])
+    for (const volume of group === owner && inMembers ? volumesOf(task).slice(ownMounts(task.spec).length) : [])
       for (const { slot } of task.slots) mark(volume, `volume/${MEMBER_VOLUMES}/${name}.${slot}/${volume.name}`, slot);
   }
   return [...found.values()];

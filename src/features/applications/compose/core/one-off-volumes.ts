@@ -4,7 +4,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { ownSpec } from '#core/state/volume-holds.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
-import { holdsVolume, isReproducible } from '#model/task-mounts.ts';
+import { holdsVolume, isReproducible, ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { stackTasks } from '../model.ts';
 
@@ -29,7 +29,9 @@ export function findVolumeSource(
   const runs = (task: TaskRecord): boolean =>
     task.spec.volumesOnly === true ||
     (task.desired === 'running' && !hasEnded(task) && (task.rollout !== undefined || !keepsCrashing(task)));
-  const volumes = spec.volumes.filter((volume) => !isReproducible(volume)).map(({ name }) => name);
+  const volumes = ownMounts(spec)
+    .filter((volume) => !isReproducible(volume))
+    .map(({ name }) => name);
   if (volumes.length === 0) {
     const owner = taskNamed(state, spec.group ?? '');
     return { ...(owner && runs(owner) && { group: owner.spec.name }), usesProposed: false, warnings: [] };

@@ -12,6 +12,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { DOCKER_RESTARTS_VERSION, inheritReplicas } from '#model/task-stack.ts';
 import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { featureRefusal } from '#core/state/descriptors.ts';
+import { whyFoldersStay } from '#core/state/groups.ts';
 import { logIndex, nodeId, taskId, wallMs } from '#model/ids.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { taskNamed } from '#core/state/task-named.ts';
@@ -71,6 +72,12 @@ export function planDeployment(
     .filter((task) => deployment.remove?.includes(task.spec.name) && !steps.some((step) => step.task === task))
     .map((task): PlanStep => ({ action: 'remove', task, spec: task.spec, changed: [] }));
   const all = [...removals, ...steps];
+  const isInUse = whyFoldersStay(
+    state,
+    removals.flatMap(({ task }) => task ?? []),
+    steps.map(({ spec }) => spec),
+  );
+  if (isInUse !== undefined) return refused('refused', isInUse);
   return checkFeatures(withoutVolumesOf(state, deployment.holders), all) ?? { ok: true, steps: all };
 }
 

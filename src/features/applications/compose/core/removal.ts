@@ -4,6 +4,7 @@ import { dataSetsOf } from '#core/state/apply-data.ts';
 import { taskRemove } from '#core/state/apply-tasks.ts';
 import { addEvent, deleteDataSet, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
+import { whyFoldersStay } from '#core/state/groups.ts';
 import { granteeId, ownGrants } from '#core/state/host-grants.ts';
 import {
   activeVolume,
@@ -65,6 +66,8 @@ export const removeStack = defineCommand({
     const { state, by, at } = change;
     const record = stacks.get(state, name);
     const tasks = stackTasks(state, name);
+    const isInUse = whyFoldersStay(state, tasks);
+    if (isInUse !== undefined) return refused('refused', isInUse);
     const outdated = trash?.sets.find((one) => isOutdated(state, one));
     if (outdated !== undefined) return refused('stale', `${outdated.set} has changed meanwhile; try again`);
     const exists = record !== undefined || tasks.length > 0 || revisionsOf(state, name).length > 0;
@@ -78,7 +81,7 @@ export const removeStack = defineCommand({
     if (record === undefined && tasks.length === 0) return OK;
     for (const task of tasks) {
       if (trash?.sets.some(({ set }) => set === dataSetOf(task.spec.name, 0))) awaitFirstBackups(change, task);
-      taskRemove(change, { type: 'task.remove', by, at, taskId: task.id, data });
+      taskRemove({ ...change, isChecked: true }, { type: 'task.remove', by, at, taskId: task.id, data });
     }
     for (const one of trash?.sets ?? []) deleteSet(change, one);
     const dataOwners = dataOwnersAfter(change, name, tasks);

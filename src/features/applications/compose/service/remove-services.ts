@@ -1,3 +1,4 @@
+import { whyFoldersStay } from '#core/state/groups.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { isReproducible, ownMounts } from '#model/task-mounts.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
@@ -5,6 +6,7 @@ import { removeWithData } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
 import { stopInOrder } from '#services/api/stop-task.ts';
 import { anonymousVolume } from '#features/data/project-volumes/document.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { isHolder, isStopped, stopWaves } from '../core/start-plan.ts';
 import { stacks } from '../model.ts';
@@ -30,6 +32,8 @@ export async function removeServices(
   const others = [...api.driver.peer.state().tasks.values()].filter((task) => !services.includes(task));
   const owners = all.filter((task) => isHolder(all, task) && !others.some(({ spec }) => spec.group === task.spec.name));
   const removed = [...services, ...owners];
+  const isInUse = whyFoldersStay(api.driver.peer.state(), removed);
+  if (isInUse !== undefined) throw new TaskOrgError('refused', isInUse);
   await stopInWaves(api, stopWaves(removed), request.timeout);
   const warnings: string[] = [];
   for (const task of removed) warnings.push(...(await stopInOrder(api, { ...task, desired: 'stopped' }, true)));

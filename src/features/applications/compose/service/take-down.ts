@@ -1,7 +1,8 @@
 import { adoptionPhase } from '#core/state/adoptions.ts';
+import { whyFoldersStay } from '#core/state/groups.ts';
 import { TRASHED_PARTS_VERSION, trashContents } from '#core/state/trash.ts';
 import { partsOfDataSet } from '#model/backups.ts';
-import { ignoreNotFound } from '#model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
 import { isCopy } from '#model/task-copy.ts';
@@ -42,6 +43,8 @@ export async function takeDown(
     await untilApplied(api, (await proposeCommand(api, `stack ${name}`, removeStack, { name, data: true })).index);
     return { tasks: tasks.map(({ spec }) => spec.name) };
   }
+  const isInUse = whyFoldersStay(api.driver.peer.state(), tasks);
+  if (isInUse !== undefined) throw new TaskOrgError('refused', isInUse);
   if (timeout !== undefined) expectOrders(api, 'a timeout');
   const warnings = joinerWarnings(api.driver.peer.state(), tasks);
   // The holders of an adoption have a partial copy, which needs no backup.

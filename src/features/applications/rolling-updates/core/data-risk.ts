@@ -12,7 +12,7 @@ import { volumesOf } from '#model/image-volumes.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { withoutRememberedShares, writtenShares } from '#model/shares.ts';
-import { isAddedOwner } from '#model/task-mounts.ts';
+import { isAddedOwner, ownMounts } from '#model/task-mounts.ts';
 import { RESOURCE_FIELDS } from '#model/task-resources.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { heldSlots, histories, type Rollout } from '../model.ts';
@@ -87,7 +87,7 @@ export function noteOtherVersion(change: Change, task: TaskRecord, own: TaskSpec
   const isSameProgram =
     oneOff.oneOff?.service === own.service || repositoryOf(oneOff.image) === repositoryOf(own.image);
   const isOtherVersion = oneOff.image !== own.image || replacesImage(own, oneOff);
-  const writesVolume = oneOff.volumes.some(
+  const writesVolume = ownMounts(oneOff).some(
     ({ name, readOnly }) => !readOnly && own.volumes.some((one) => one.name === name),
   );
   if (!isSameProgram || !isOtherVersion || !writesVolume) return;

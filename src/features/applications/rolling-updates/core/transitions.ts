@@ -7,6 +7,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { nextSpecVersion, taskAt } from '#model/task-update.ts';
 import { heldSlots, histories, type Rollout, keepsReplicas, rollouts } from '../model.ts';
 import { addRevision, dataSetAt, deleteHistory, disownBackup, keepBackup, revisionOf } from './history.ts';
+import { foldersOf } from '#model/task-mounts.ts';
 import { mayHaveChangedData } from './recovery.ts';
 
 // How a rollout begins, advances and ends in the records. Each function returns the task's new record for its caller to store.
@@ -17,6 +18,7 @@ const canCoexist = (a: TaskSpec, b: TaskSpec): boolean =>
   a.runtime === b.runtime &&
   a.onPartition === b.onPartition &&
   a.group === b.group &&
+  foldersOf(a).sort().join() === foldersOf(b).sort().join() &&
   (a.replication === undefined) === (b.replication === undefined);
 
 const onlySlots = (versions: readonly HeldVersion[], keep: (slot: number) => boolean): HeldVersion[] =>

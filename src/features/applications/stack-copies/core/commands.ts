@@ -9,6 +9,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { DeployBody, deployStack, removeStack } from '#features/applications/compose/core.ts';
 import { StackName, stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { removeStackSecrets } from '#features/applications/secrets/core.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import {
   COPY_LIMITS,
   checkSchedules,
@@ -66,7 +67,7 @@ export const endCopy = defineCommand({
 /** Another spec, or a further task, would not be isolated. Nor may a real task depend on a copy. */
 function copyRefusal(state: ClusterState, spec: TaskSpec): Refusal | undefined {
   for (const name of [...stackCopies.all(state).keys()].sort()) {
-    const joined = [spec.group ?? [], spec.runsWith ?? []].flat().map((task) => taskNamed(state, task)?.spec.stack);
+    const joined = [hostsOf(spec), spec.runsWith ?? []].flat().map((task) => taskNamed(state, task)?.spec.stack);
     const networks = stackTasks(state, name).flatMap((task) => task.spec.networks ?? []);
     const isAttached = spec.networks?.some((one) => one.name !== 'none' && networks.some((it) => it.name === one.name));
     if (spec.stack === name || joined.includes(name) || isAttached)

@@ -7,7 +7,7 @@ import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { needsShare } from '#model/shares.ts';
 import { type Bind, capabilityName } from '#model/task-container.ts';
 import { DEFAULT_NETWORK, networkMode, networksOf } from '#model/task-network.ts';
-import { isAddedOwner } from '#model/task-mounts.ts';
+import { isAddedOwner, ownMounts } from '#model/task-mounts.ts';
 import { bindsSocket } from '#model/task-socket-view.ts';
 import { MAX_ALIASES, type NetworkAttachment, type TaskSpec } from '#model/task-spec.ts';
 import { draftTask } from '#features/applications/compose/core.ts';
@@ -98,7 +98,7 @@ function hostMounts(spec: TaskSpec, isolation: Isolation) {
       ...(shares.length > 0 && { shares: shares.map((share) => ({ ...share, readOnly: true })) }),
     },
     writable: [...kept, ...shares].flatMap(({ readOnly, target }) => (readOnly ? [] : target)),
-    lacks: dropped.map(({ source }) => source),
+    lacks: [...dropped.map(({ source }) => source), ...spec.volumes.flatMap(({ from, path }) => (from ? path : []))],
   };
 }
 
@@ -161,9 +161,10 @@ function networking(spec: TaskSpec, all: readonly TaskSpec[], runs: ReadonlySet<
   };
 }
 
-const originOf = ({ name, volumes }: TaskSpec, { stack }: Isolation): NonNullable<TaskSpec['copyOf']> => ({
-  ...{ stack, task: name },
-  ...(volumes.some(({ seed }) => seed !== undefined) && { volumes: volumes.map((volume) => volume.name) }),
+const originOf = (spec: TaskSpec, { stack }: Isolation): NonNullable<TaskSpec['copyOf']> => ({
+  stack,
+  task: spec.name,
+  ...(spec.volumes.some(({ seed }) => seed !== undefined) && { volumes: ownMounts(spec).map(({ name }) => name) }),
 });
 
 /** The fields that every task of a copy has, including a group's owner. */
@@ -174,7 +175,10 @@ function baseOf(spec: TaskSpec, isolation: Isolation): TaskSpec {
     name: nameInCopy(isolation, spec.name),
     stack: isolation.copy,
     copyOf: originOf(spec, isolation),
-    volumes: spec.volumes.map(({ importedFrom: _, ...one }) => ({ ...one, name: volumeInCopy(isolation, one.name) })),
+    volumes: ownMounts(spec).map(({ importedFrom: _, ...one }) => ({
+      ...one,
+      name: volumeInCopy(isolation, one.name),
+    })),
     ...(spec.group !== undefined && { group: nameInCopy(isolation, spec.group) }),
     reservations: { cpus: 0, memoryBytes: isolation.memoryOf(spec) },
     ...{ replicas: 1, gpus: 0, devices: [], ports: [], labels: {}, stopGraceMs: 0 },

@@ -6,6 +6,7 @@ import { displacedSlots, fleetOf, placeable, placeOnCluster } from '#core/master
 import { whyBoundToMachine } from '#core/scheduling/machine-bound.ts';
 import { NOMINAL_CORES, neededOn, roomLeftOn, roomOf } from '#core/scheduling/room.ts';
 import type { Candidate } from '#core/scheduling/types.ts';
+import { folderSetOf } from '#core/state/folder-sets.ts';
 import { membersOf } from '#core/state/groups.ts';
 import { isOneShot } from '#core/state/restarts.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -81,6 +82,7 @@ export function planRebalance(now: ClusterView, options: RebalanceOptions = {}):
     .filter(
       (task) =>
         task.spec.group === undefined &&
+        folderSetOf(state, task) === undefined &&
         [task, ...membersOf(state, task.spec.name)].every((one) => isMovable(state, one)),
     )
     .sort((a, b) => Number(!!a.spec.backup) - Number(!!b.spec.backup) || a.acceptedIndex - b.acceptedIndex)

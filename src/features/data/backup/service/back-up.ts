@@ -2,6 +2,7 @@ import { activeVolume, BACKUP_VOLUME_VERSION } from '#core/state/replicated-volu
 import { successorsOf } from './standby-policy.ts';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
 import { isSaved, type LocalStamp } from '#core/backup/start.ts';
+import { usersOf } from '#core/state/groups.ts';
 import {
   BACKUP_SPAN_VERSION,
   type BackupRecord,
@@ -25,7 +26,7 @@ import { storeBackup } from './store-backup.ts';
 import type { DataTrees } from '#ports/data-trees.ts';
 import type { Placement } from '#storage/blobs/types.ts';
 import { commit } from '#services/commit.ts';
-import { groupWriters } from './group-writers.ts';
+import { groupWriters, pauseInTurn } from './group-writers.ts';
 
 /**
  * Takes a snapshot, replicates it to the holders, then records it. In this order, a record never refers to chunks that
@@ -82,11 +83,14 @@ export async function backUp(
 
   async function take(trees: Pick<DataTrees, 'capture'>, s: AbortSignal): Promise<Omit<StoredSnapshot, 'holders'>> {
     const deps = { trees, local: ctx.local, baseline: baselines?.last };
+    const takeWith = (others: Pick<Writer, 'members' | 'pauses'>) =>
+      takeSnapshot(deps, currentStamp(), writer && { ...writer, ...others }, sequence, s);
+    const isFolder = usersOf(peer.state(), group).length > 0;
     const snapshot = await (writer === undefined
-      ? takeSnapshot(deps, currentStamp(), undefined, sequence, s)
-      : groupWriters(ctx).snapshot(group, s, (members) =>
-          takeSnapshot(deps, currentStamp(), { ...writer, members }, sequence, s),
-        ));
+      ? takeWith({})
+      : isFolder
+        ? takeWith({ pauses: pauseInTurn(ctx, group, writer, s) })
+        : groupWriters(ctx).snapshot(group, s, (members) => takeWith({ members })));
     takenAt = clock.mono();
     ctx.unconfirmed.snapshotTaken(set, snapshot.taken.root, ancestors);
     return snapshot;

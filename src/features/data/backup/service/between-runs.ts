@@ -1,5 +1,5 @@
 import type { LocalStamp } from '#core/backup/start.ts';
-import { membersOf } from '#core/state/groups.ts';
+import { dependentsOf } from '#core/state/groups.ts';
 import { newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
@@ -31,8 +31,8 @@ function isDue({ peer, clock }: BackupContext, stamp: LocalStamp): boolean {
   const spec = state.tasks.get(stamp.taskId)?.spec;
   if (spec?.backup === undefined || isOffsiteOnly(spec) || stamp.partial === true) return false;
   if (stamp.settled && stamp.parent === stamp.root) return false;
-  // Members of its group still write to the volumes, and a container's layer moves when the engine removes the container.
-  if (membersOf(state, spec.name).length > 0 || stamp.parts.some(({ name }) => name === 'layer')) return false;
+  // Its dependents still write to the volumes, and a container's layer moves when the engine removes the container.
+  if (dependentsOf(state, spec.name).length > 0 || stamp.parts.some(({ name }) => name === 'layer')) return false;
   const newest = newestBackup(state.dataSets.get(stamp.set));
   if (newest !== undefined && Math.abs(clock.wall() - newest.at) < spec.backup.everyMs) return false;
   const { slot } = partsOfDataSet(stamp.set);

@@ -7,6 +7,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { isImageVolumePart, KNOWS_IMAGE_VOLUMES } from '#model/image-volumes.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import type { BackupContext } from './context.ts';
 
@@ -47,7 +48,7 @@ export async function partsOf(
   const removed = stored
     .filter(isNamedVolumePart)
     .map((part) => ({ name: part.slice('volume/'.length), path: `/${part}`, readOnly: false }))
-    .filter(({ name }) => !replica.spec.volumes.some((volume) => volume.name === name));
+    .filter(({ name }) => !ownMounts(replica.spec).some((volume) => volume.name === name));
   const spec = { ...replica.spec, volumes: [...replica.spec.volumes, ...removed] };
   const own = await runtime.dataParts({ ...replica, spec }, signal);
   // Jobs share their volumes, but not their work directories.
@@ -80,7 +81,7 @@ export function partsToBackUp(
 ): readonly DataPart[] {
   const limit = clusterSupports(ctx.peer.state(), 11) ? MAX_PARTS : MAX_PARTS_BEFORE_V11;
   if (parts.length <= limit && clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
-  const declared = spec.volumes.map(({ name }) => `volume/${name}`);
+  const declared = ownMounts(spec).map(({ name }) => `volume/${name}`);
   const removed = parts.filter(({ name }) => isNamedVolumePart(name) && !declared.includes(name));
   if (removed.length > 0) ctx.log.warn({ task: spec.name, removed }, 'removed volumes are no longer backed up');
   return parts.filter((part) => !removed.includes(part));

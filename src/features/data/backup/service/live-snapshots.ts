@@ -12,7 +12,7 @@ import { isChunkName } from '#storage/chunks/layout.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import { readBaselines } from './baselines.ts';
 import type { BackupContext } from './context.ts';
-import { groupWriters, type Pausable, pauseTogether } from './group-writers.ts';
+import { pauseInTurn } from './group-writers.ts';
 import { watchStreamed } from './measure-loss.ts';
 import { createSetLocks } from './set-locks.ts';
 import { HOOK_TIMEOUT_MS, MAX_PAUSE_MS, runBeforeHook, runHook } from './snapshots.ts';
@@ -36,22 +36,6 @@ export type TakeLiveSnapshot = (
   send: NonNullable<CaptureRequest['send']>,
   signal: AbortSignal,
 ) => Promise<Capture & { readonly at: number }>;
-
-/** Members of the group cannot start during a pause. Unlike in a backup they can in between, because an upload may take days. */
-function freezeOf(ctx: BackupContext, set: DataSetId, writer: Pausable, signal: AbortSignal) {
-  let paused = pauseTogether([], signal);
-  let endTurn = (): void => {};
-  const pause = (): Promise<void> =>
-    new Promise((resolve, reject) => {
-      const turn = groupWriters(ctx).snapshot(partsOfDataSet(set).taskName, signal, (members) => {
-        paused = pauseTogether([writer, ...members], signal);
-        resolve(paused.pause());
-        return new Promise<void>((end) => void (endTurn = end));
-      });
-      turn.catch(reject);
-    });
-  return { pause, resume: () => paused.resume().finally(endTurn), maxMs: MAX_PAUSE_MS };
-}
 
 export function createLiveSnapshots(
   ctx: BackupContext,
@@ -92,7 +76,7 @@ export function createLiveSnapshots(
       await runBeforeHook(writer, signal);
       let taken: Capture;
       try {
-        const freeze = freezeOf(ctx, set, writer, signal);
+        const freeze = { ...pauseInTurn(ctx, partsOfDataSet(set).taskName, writer, signal), maxMs: MAX_PAUSE_MS };
         const request = { set: name, parts: stamp.parts, previous, freeze, send, background: true };
         taken = await dataOf(ctx, set).trees.capture({ ...request, baseline: baselines?.last }, signal);
         // A volume that was unmounted meanwhile would have looked empty.

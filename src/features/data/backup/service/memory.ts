@@ -29,7 +29,7 @@ export async function captureWithMemory(
   try {
     if (runtime.saveMemory === undefined || request.parts.every((part) => part.name !== 'memory'))
       throw new TaskOrgError('refused', 'that begins with its next start');
-    await pausesOf(runtime).pause(replicaId, inTime, true);
+    await pausesOf(runtime).pause(replicaId, inTime, { forMemory: true });
     const path = await runtime.saveMemory(replicaId, inTime);
     memory = path;
     const parts = request.parts.map((part) => (part.name === 'memory' ? { ...part, path } : part));

@@ -1,6 +1,6 @@
 import { missingMs } from '#core/backup/missing-writes.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
-import { membersOf } from '#core/state/groups.ts';
+import { dependentsOf } from '#core/state/groups.ts';
 import { type BackupRecord, backupOf, completedAt, type DataBase, type DataSetId, dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
@@ -66,7 +66,7 @@ export function createRestoreReporter(
     const { spec } = replica;
     const isShuttingDown = peer.state().peers.get(peer.self)?.maintenance === 'shutdown';
     const kind = slotOf(replica)?.state.kind;
-    const isStopped = kind === 'pending' && membersOf(peer.state(), spec.name).length === 0;
+    const isStopped = kind === 'pending' && dependentsOf(peer.state(), spec.name).length === 0;
     if (!isExclusive(spec)) return isStopped && peer.state().tasks.get(replica.taskId)?.desired === 'stopped';
     return kind === 'closed' || isStopped || (isShuttingDown && spec.onNodeLoss !== 'wait');
   }

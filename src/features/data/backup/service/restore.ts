@@ -15,6 +15,7 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { OnProgress } from '#model/progress.ts';
+import { ownMounts } from '#model/task-mounts.ts';
 import type { RestoreOptions, RestoreResult } from '#ports/data-trees.ts';
 import type { AsideData } from '#ports/local-data.ts';
 import type { Runtime } from '#ports/runtime.ts';
@@ -141,7 +142,7 @@ export async function hasAllVolumes(
 ): Promise<boolean> {
   const names = await trees.parts(root, signal).catch((): readonly string[] => []);
   const adopted = await runtime?.imageVolumes?.(replica, signal);
-  const volumes = [...replica.spec.volumes, ...(adopted ?? [])];
+  const volumes = [...ownMounts(replica.spec), ...(adopted ?? [])];
   return names.length > 0 && volumes.every(({ name }) => names.includes(`volume/${name}`));
 }
 

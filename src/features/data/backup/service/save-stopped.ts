@@ -3,7 +3,7 @@ import { recordSaved } from '#core/backup/record-saved.ts';
 import type { ReplicaId } from '#core/reconcile/types.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
-import { membersOf } from '#core/state/groups.ts';
+import { dependentsOf } from '#core/state/groups.ts';
 import { hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { DataSetId } from '#model/backups.ts';
@@ -63,8 +63,8 @@ export function idleSets(state: ClusterState): { set: DataSetId; node: NodeId }[
     const { task, slot } = ownerOf(state, set) ?? {};
     if (task?.spec.backup === undefined || slot === undefined) return [];
     if (task.desired !== 'stopped' && slot.state.kind !== 'finished' && slot.state.kind !== 'failed') return [];
-    // Members of its group may have written to the volumes after its final backup.
-    if (membersOf(state, task.spec.name).length > 0) return [];
+    // Its dependents may have written to the volumes after its final backup.
+    if (dependentsOf(state, task.spec.name).length > 0) return [];
     const node = lastHolder(task, slot);
     return node === undefined ? [] : { set, node };
   });

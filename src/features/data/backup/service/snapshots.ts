@@ -7,7 +7,7 @@ import type { BackupPolicy } from '#model/task-spec.ts';
 import type { Capture, CaptureRequest, DataTrees } from '#ports/data-trees.ts';
 import type { LocalData } from '#ports/local-data.ts';
 import { captureWithMemory, type MemoryCapture } from './memory.ts';
-import { type Pausable, pauseTogether } from './group-writers.ts';
+import { type Pausable, type Pauses, pauseTogether } from './group-writers.ts';
 
 // Takes one snapshot of a slot's local data. A running replica is paused for it, between its `before` and `after`
 // hooks.
@@ -28,6 +28,8 @@ export interface Writer extends Pausable {
   readonly onCaptured?: (capture: Capture) => void;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
+  /** Of a folder task, in place of `members`. */
+  readonly pauses?: Pauses;
   /** If set, the replica's memory is captured too. Called with the reason if that fails. */
   readonly onMemoryMissing?: MemoryCapture['onMemoryMissing'];
 }
@@ -48,7 +50,7 @@ export async function takeSnapshot(
   else {
     const { replicaId, runtime, policy } = writer;
     const freeze = {
-      ...pauseTogether([writer, ...(writer.members ?? [])], signal),
+      ...(writer.pauses ?? pauseTogether([writer, ...(writer.members ?? [])], signal)),
       maxMs: MAX_PAUSE_MS,
     };
     await runBeforeHook(writer, signal);
@@ -56,7 +58,7 @@ export async function takeSnapshot(
       const { tracking, send, meeting } = writer;
       await meeting?.reach('hooked');
       const request = { set, parts, previous, baseline, freeze, tracking, send, meeting };
-      const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
+      const onMemoryMissing = writer.members?.length || writer.pauses ? undefined : writer.onMemoryMissing;
       if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
       taken = await (onMemoryMissing === undefined
         ? deps.trees.capture(request, signal)

@@ -1,7 +1,7 @@
 import type { ClusterView } from '#core/master/cluster-view.ts';
 import { replicaOf } from '#core/master/slots.ts';
 import { isReplicationOff, ownsLastingVolumes, withDefaultProtection } from '#core/state/default-protection.ts';
-import { membersOf } from '#core/state/groups.ts';
+import { dependentsOf } from '#core/state/groups.ts';
 import { conflictOf } from '#core/state/operations.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -30,7 +30,7 @@ function isSettled({ facts, isAlive, wall }: View, task: TaskRecord): boolean {
 
 /** A restart would run a one-off command of the group again, or end it. */
 const hasOneOff = (state: ClusterState, { spec }: TaskRecord): boolean =>
-  membersOf(state, spec.name).some((member) => member.spec.oneOff && member.slots[0]?.state.kind === 'assigned');
+  dependentsOf(state, spec.name).some((member) => member.spec.oneOff && member.slots[0]?.state.kind === 'assigned');
 
 /** Whether a live machine is filling the task's replicated volume. */
 const isFilling = ({ state, isAlive }: View, { spec, slots }: TaskRecord): boolean =>

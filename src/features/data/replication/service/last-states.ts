@@ -13,6 +13,7 @@ import { type UnflushedProgram, unflushedProgramOf } from '#model/unflushed-prog
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { ContainerAccess } from '#ports/container-access.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import { assignedTo } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
 import type { Mounter } from './mounter.ts';
@@ -42,9 +43,10 @@ interface Replaced {
 
 /** Whether its network and its volumes are all that connects the task's container to anything else. */
 function canBeIsolated(state: ClusterState, { spec }: TaskRecord): boolean {
-  const hasCompanions = (['group', 'runsWith'] as const).some(
-    (field) => spec[field] !== undefined || tasksWith(state, field).has(spec.name),
-  );
+  const hasCompanions =
+    hostsOf(spec).length > 0 ||
+    spec.runsWith !== undefined ||
+    (['group', 'runsWith', 'folder'] as const).some((link) => tasksWith(state, link).has(spec.name));
   // NET_ADMIN needs no grant, and could bring its network up again.
   const ways = [requiredGrants(spec), spec.capAdd, spec.shares, spec.devices, spec.deviceRequests, spec.tmpfsVolumes];
   return !hasCompanions && !spec.managed && spec.namespaces === undefined && ways.every((list) => !list?.length);

@@ -1,8 +1,9 @@
 import { fencedWithinMs } from '#core/lease/terms.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { membersOf } from '#core/state/groups.ts';
+import type { ClusterState } from '#core/state/types.ts';
+import { dependentsOf } from '#core/state/groups.ts';
 import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/replicated-volumes.ts';
-import { partsOfDataSet } from '#model/backups.ts';
+import { type DataSetId, partsOfDataSet } from '#model/backups.ts';
 import type { LogIndex, TaskId } from '#model/ids.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { stopTimeMs } from '#model/task-hooks.ts';
@@ -12,6 +13,7 @@ import type { ReplicationContext } from './context.ts';
 import { createDamageReporter } from './damage-reports.ts';
 import { Restarts } from './restarts.ts';
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import { killReplica } from './kill-replica.ts';
 
 // Brings this machine's mounts in line with the records. Level-triggered, and only ever run on records that have been current.
@@ -28,6 +30,13 @@ const SHUTDOWN_CLOSE_MS = 5000;
 const DEFAULT_GRACE_MS = 10_000;
 /** While a volume has all its copies and the records stay the same, its copies are chosen again this often, to follow the machines' facts. */
 const REPLAN_MS = 10_000;
+
+/** For a replica of a task that uses the mount. Every slot of a dependent does, but only one of the task that has the data. */
+function mayMount(state: ClusterState, set: DataSetId, replica: { taskId: TaskId; slot: number }): boolean {
+  const { taskName, slot } = partsOfDataSet(set);
+  const spec = state.tasks.get(replica.taskId)?.spec;
+  return replica.slot === slot || (spec !== undefined && hostsOf(spec).includes(taskName));
+}
 
 class Tracked {
   /** The tasks that use the mount, and their longest stop grace. Remembered, because their records may be removed first. */
@@ -82,7 +91,7 @@ export class MountReconciler {
     this.#tracked.set(mountId, tracked);
     const state = this.#ctx.driver.peer.state();
     const owner = ownerOf(state, set)?.task;
-    const tasks = owner === undefined ? [] : [owner, ...membersOf(state, owner.spec.name)];
+    const tasks = owner === undefined ? [] : [owner, ...dependentsOf(state, owner.spec.name)];
     for (const { id, spec } of tasks) {
       tracked.users.add(id);
       tracked.runtimes.add(spec.runtime);
@@ -139,8 +148,7 @@ export class MountReconciler {
     for (const replicaId of supervisor.registered().keys()) {
       const replica = parseReplicaId(replicaId);
       if (replica === undefined || !users.has(replica.taskId)) continue;
-      const isMember = driver.peer.state().tasks.get(replica.taskId)?.spec.group !== undefined;
-      if (isMember || replica.slot === partsOfDataSet(set).slot) killReplica(this.#ctx, replicaId);
+      if (mayMount(driver.peer.state(), set, replica)) killReplica(this.#ctx, replicaId);
     }
   }
 
@@ -213,17 +221,16 @@ export class MountReconciler {
     if (starting.has(set) || [...readers].some((reader) => reader.set === set)) return true;
     // It was being filled, so no replica has used it.
     if (volume !== undefined && volume.active === undefined) return false;
-    const { slot } = partsOfDataSet(set);
     const { tasks } = driver.peer.state();
     const fencedMs = fencedWithinMs(driver.peer.state(), driver.peer.self);
     // A runtime that has not answered may run a replica that this agent has not seen, until that is fenced.
     const answering = driver.peer.facts().get(driver.peer.self)?.runtimes ?? [];
     const mayHideOne = runtimes.size === 0 || [...runtimes].some((kind) => !answering.includes(kind));
     if (mayHideOne && clock.mono() < unwantedSince + graceMs + fencedMs) return true;
-    const isUser = (id: TaskId, number: number): boolean =>
+    const isUser = (id: TaskId, slot: number): boolean =>
       // After a restart of the agent, a replica whose task has been removed could be anybody's.
       tasks.has(id)
-        ? users.has(id) && (number === slot || tasks.get(id)?.spec.group !== undefined)
+        ? users.has(id) && mayMount(driver.peer.state(), set, { taskId: id, slot })
         : users.has(id) || users.size === 0;
     return driver.peer
       .replicas()

@@ -15,6 +15,7 @@ import type { NodeFacts, ReplicaFact } from '#model/facts.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { type LogIndex, monoMs, type NodeId, type TaskId, wallMs } from '#model/ids.ts';
 import type { SlotState } from '#model/records.ts';
+import { hostsOf } from '#model/task-mounts.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { chainsCore, expectedFailures } from '#features/compute/chains/core.ts';
 import { passingReports, strategiesCore } from '#features/compute/strategies/core.ts';
@@ -122,7 +123,7 @@ class ClusterCopy {
         (!isExclusive(task.spec) || this.elapsedMs >= this.#leaseMs),
     );
     const waiting = this.#slots([...state.pendingSlots.values(), ...state.closedSlots.values()]);
-    const slots = [...lost, ...waiting].filter(({ task }) => task.spec.group === undefined);
+    const slots = [...lost, ...waiting].filter(({ task }) => hostsOf(task.spec).length === 0);
     const { placed, yielded } = planFailover(this.view(), slots, { isReachable: this.#now.isAlive, mayEvict: true });
     for (const victim of yielded) {
       this.yielded.set(keyOf(victim), this.yielded.get(keyOf(victim)) ?? victim);
