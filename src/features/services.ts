@@ -175,11 +175,17 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     sidecar,
     domains,
     createDockerSocketService(ctx),
-    createLiveFolderService(
-      ctx,
+    createLiveFolderService(ctx, {
       withDataRoot,
-      (stack) => stacks.get(ctx.driver.peer.state(), stack)?.source.split(',')[0],
-    ),
+      isStackData,
+      openAtRest: replication.openAtRest,
+      openStoredFiles: backup.openStoredFiles,
+      fileOf: (stack) => stacks.get(driver.peer.state(), stack)?.source.split(',')[0],
+      locateVolume: async (stack, volume) => {
+        const { volumeHolders, holderDeletedAt } = stacks.get(driver.peer.state(), stack) ?? {};
+        return (await projectVolumes.transfers.locate(stack, [volume], volumeHolders, holderDeletedAt)).get(volume);
+      },
+    }),
     createWhatIfService(ctx),
     createKeyRotationService(),
     createTrashService(),

@@ -32,6 +32,7 @@ import { peerName } from './peer-name.ts';
 import { isOpenProvisional } from './provisional.ts';
 import { backupsBeingRestored } from './replacement-record.ts';
 import { activeVolume, discardVolume, IN_PLACE_VERSION } from './replicated-volumes.ts';
+import { isTakenAtRest } from './resting-volumes.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
 import { commitToTrash } from './trash.ts';
@@ -67,6 +68,8 @@ export function backupCommit(change: Change, command: CommandOf<'backup.commit'>
   const known = change.state.dataSets.get(set);
   const owner = ownerOf(change.state, set);
   if (laidIn) return recordImport(change, set, taskId, backup);
+  if (known !== undefined && isTakenAtRest(change.state, set, backup, volumeId))
+    return addNewest(change, owner ? keepOf(owner.task) : { keep: LIMITS.backupsPerSet + 1 }, known, backup);
   const trashed = commitToTrash(change, set, taskId, backup);
   if (trashed !== undefined) return trashed;
   const task = change.state.tasks.get(taskId);

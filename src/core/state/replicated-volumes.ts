@@ -45,8 +45,10 @@ const VolumeRecordSchema = Closed({
   stale: CopyList,
   /** A copy that has not reached this period comes from a disk that was rolled back. */
   checkpoint: Whole(),
-  /** The backup that had all of its data when it was unmounted in that term. */
+  /** The backup that had all of its data when it was unmounted in that term, or has had it since its last edit at rest. */
   saved: Type.Optional(Closed({ term: Whole(1), root: ChunkIdSchema })),
+  /** No replica runs in this term. `copies`: the members that it had when the last one stopped. Since version 15. */
+  atRest: Type.Optional(Closed({ copies: Whole(1) })),
   /** While it is set, no copy of the volume is deleted. */
   damage: Type.Optional(VolumeDamage),
   /** Absent while the volume is being filled from a backup. `chosen` names the last backup that an operator chose for it. */

@@ -1,6 +1,7 @@
 import { ownerOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { activeVolume, hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
+import { hasUnsavedEdits, restingMember } from '#core/state/resting-volumes.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
@@ -24,6 +25,21 @@ export interface Alternatives {
   readonly outcome?: string;
 }
 
+/** Backs up what live folders have written while the slot did not run. False if there is nothing of that kind, or the backup fails. */
+export async function saveEdits({ driver, data, log }: ApiContext, set: DataSetId): Promise<boolean> {
+  const volume = activeVolume(driver.peer.state(), set);
+  if (volume === undefined || !hasUnsavedEdits(driver.peer.state(), set)) return false;
+  const member = restingMember(volume, driver.clusterView().isAlive);
+  if (member === undefined) return false;
+  try {
+    await data.saveStopped(set, member, AbortSignal.timeout(LIMITS.dataWorkMs));
+    return (await driver.readCurrent()).ok;
+  } catch (error) {
+    log.warn({ set, error: String(error) }, 'edits through a live folder were not backed up');
+    return false;
+  }
+}
+
 /**
  * Makes sure that the newest backup of a stopped slot has all that it wrote. The stop alone does not show that, because its final
  * backup may have failed. If some writes may be missing, it returns a warning or throws refused.
@@ -39,6 +55,7 @@ export async function saveLastWrites(
     node !== peer.self && !['alive', 'suspect', 'agent-down'].includes(peer.members().get(node)?.status ?? 'dead');
   const lacks = (node: NodeId, why: string): string =>
     `the last writes of ${set} on ${nodeName(peer, node)} are in no backup: ${why}`;
+  if (await saveEdits(ctx, set)) return [];
   const volume = activeVolume(peer.state(), set);
   if (volume !== undefined) {
     if (ifUnsaved !== undefined) await requireSaved(peer, set, signal);

@@ -29,6 +29,11 @@ export const PROBLEM_FIELDS = {
       description: 'the stacks and repositories whose commits need a person; absent if there are none',
     }),
   ),
+  deletedFiles: Type.Optional(
+    Type.Array(Type.Object({ task: Type.String(), backup: Type.String(), liveFolder: Type.String() }), {
+      description: 'removed tasks with a backup that is held because files of a live folder were deleted',
+    }),
+  ),
   rebootProblem: Type.Optional(Type.String({ description: 'why the latest reboot of the machines stopped' })),
   soleImages: Type.Optional(
     Type.Array(Type.Object({ image: Type.String(), node: Type.String(), tasks: Type.Array(Type.String()) }), {

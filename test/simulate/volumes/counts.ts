@@ -6,6 +6,9 @@ export const NO_COUNTS = {
   mounts: 0,
   /** Mounts that a restarted volume server continued. */
   reopened: 0,
+  /** Terms that a member opened while the task was stopped, and the edits that were announced in them. */
+  termsAtRest: 0,
+  edits: 0,
   /** Writes of a primary whose successor had opened the volume. */
   supersededWrites: 0,
   /** Flushes that such a primary answered without the other copies. */

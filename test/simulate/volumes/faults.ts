@@ -80,6 +80,8 @@ const FAULTS: Readonly<Record<string, readonly [weight: number, inject: Fault]>>
   'silent connection': [1, (world) => Object.assign(anyConnection(world) ?? {}, { isSilent: true })],
   'no majority': [1, (world, _, until) => (world.noMajorityUntil = until)],
   'expired lease': [2, (world) => world.closeSlot()],
+  // The two may differ, like machines that disagree on who is alive.
+  stop: [3, (world, { id }, until) => world.stopTask([id, world.rng.pick(world.machines)?.id ?? id], until)],
   move: [2, (world) => (world.moveTo = world.rng.pick(world.machines)?.id)],
   scrub: [1, (_, { mount }) => mount?.primary?.post({ type: 'scrub' })],
   'scrub-part': [

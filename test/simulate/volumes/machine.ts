@@ -129,8 +129,10 @@ export class Machine {
 
   reconcile(): void {
     if (!this.isOn) return;
-    const { volume, holder, generation } = this.view;
-    const isHolder = holder === this.id;
+    const { volume, holder } = this.view;
+    const isResting = holder === undefined && volume.inSync.includes(this.id) && this.world.resting?.includes(this.id);
+    const isHolder = holder === this.id || isResting === true;
+    const generation = isResting ? undefined : this.view.generation;
     if (isHolder && this.mount !== undefined) {
       const isFollowed = this.mount.term > 0 && volume.term > this.mount.term;
       if (this.mount.generation !== generation || (isFollowed && volume.mountId !== this.mount.id)) this.unmount();
@@ -157,7 +159,9 @@ export class Machine {
     // 0.3.0 drops them with the new term. Later releases leave that to the primary.
     const drop = world.rng.next() < 0.5 ? lost.slice(0, Math.max(0, inSync.length - world.minCopies)) : [];
     const process = this.#process;
-    world.propose(this, 'replication.open', { revision, mountId: mount.id, drop }, (view) => {
+    const isNewAtRest = mount.isAtRest && mount.term === 0;
+    const name = isNewAtRest ? 'replication.open-at-rest' : 'replication.open';
+    world.propose(this, name, { revision, mountId: mount.id, ...(!isNewAtRest && { drop }) }, (view) => {
       if (process !== this.#process || mount !== this.mount || mount.primary !== undefined) return;
       if (view.volume.term <= mount.term) return;
       mount.term = view.volume.term;

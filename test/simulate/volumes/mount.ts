@@ -10,7 +10,8 @@ export const MAX_WRITE_BLOCKS = 5;
 /** A mounted device and the application on it. It outlives a volume server, and goes on writing after it has lost the slot. */
 export class Mount {
   readonly id: string;
-  readonly generation: number;
+  /** Undefined at rest, where a live folder takes the place of the application. */
+  readonly generation: number | undefined;
   primary: Primary | undefined;
   /** The latest term in which it was opened. */
   term = 0;
@@ -24,10 +25,14 @@ export class Mount {
   /** By request: how many writes it covers. */
   readonly #flushes = new Map<number, number>();
 
-  constructor(machine: Machine, generation: number) {
+  constructor(machine: Machine, generation: number | undefined) {
     this.#machine = machine;
     this.id = randomIdOf(machine.world.nextNumber());
     this.generation = generation;
+  }
+
+  get isAtRest(): boolean {
+    return this.generation === undefined;
   }
 
   get isIdle(): boolean {

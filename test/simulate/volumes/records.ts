@@ -1,11 +1,11 @@
 import { nextGeneration } from '#core/state/apply-slots.ts';
 import { createCatalog } from '#core/state/catalog.ts';
-import { replicatedVolumes, type VolumeRecord } from '#core/state/replicated-volumes.ts';
+import { hasUnsavedWrites, replicatedVolumes, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
 import type { ClusterState, CommandDescriptor } from '#core/state/types.ts';
 import { replicationCore } from '#features/data/replication/core.ts';
-import { dataSetOf } from '#model/backups.ts';
+import { type ChunkId, dataSetOf, newestBackup } from '#model/backups.ts';
 import type { Command } from '#model/commands.ts';
 import { clusterId, logIndex, type NodeId, taskId, wallMs } from '#model/ids.ts';
 import type { SlotRecord } from '#model/records.ts';
@@ -50,6 +50,9 @@ export class Records {
   get volume(): VolumeRecord {
     return replicatedVolumes.get(this.#state, SET) as VolumeRecord;
   }
+  get hasUnsavedWrites(): boolean {
+    return hasUnsavedWrites(this.#state, SET);
+  }
   get view(): View {
     const { state, generation } = this.#slot;
     const holder = state.kind === 'assigned' ? state.node : undefined;
@@ -73,6 +76,21 @@ export class Records {
   close(): void {
     const { generation } = this.#slot;
     this.#commit({ type: 'slot.close', taskId: TASK, slot: 0, generation, reason: '', evidence: [] });
+  }
+  desire(desired: 'running' | 'stopped'): void {
+    this.#commit({ type: 'task.desire', taskId: TASK, desired, restart: false });
+  }
+  /** Records the next backup of the first generation, as taken by `source`. Returns whether it has become the newest. */
+  backUp(source: NodeId, root: ChunkId, volumeId?: string): boolean {
+    const newest = () => newestBackup(this.#state.dataSets.get(SET));
+    const { sequence = 0, root: parent = null, generation = this.#slot.generation } = newest() ?? {};
+    const size = { files: 1, sizeBytes: 1, newBytes: 1 };
+    const backup = { root, generation, sequence: sequence + 1, parent, at: AT, source, holders: [source], ...size };
+    this.#commit({ type: 'backup.commit', taskId: TASK, slot: 0, set: SET, backup, ...(volumeId && { volumeId }) });
+    return newest()?.root === root;
+  }
+  remove(): void {
+    this.#commit({ type: 'task.remove', taskId: TASK });
   }
   /** For a planted defect. */
   forceMember(node: NodeId): void {

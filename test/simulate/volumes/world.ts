@@ -1,3 +1,4 @@
+import { AT_REST_VERSION } from '#core/state/resting-volumes.ts';
 import { FIRST_HEADER } from '#features/data/replication/core/copy.ts';
 import { PRIMARY_CONFIG, type PrimaryConfig } from '#features/data/replication/core/primary-state.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -37,6 +38,8 @@ export class World {
   noMajorityUntil = 0;
   lost: readonly NodeId[] = [];
   moveTo: NodeId | undefined;
+  /** While the task is stopped: the machines that want to mount its volume for a live folder. */
+  resting: readonly NodeId[] | undefined;
   pendingProposals = 0;
   readonly #heap = new EventHeap();
   #numbers = 0;
@@ -56,7 +59,7 @@ export class World {
       earlyFlushAfter: oneOf(0, 1, 16),
     };
     const nodes = Array.from({ length: rng.int(3, 5) }, (_, i) => `m${i}` as NodeId);
-    this.records = new Records(nodes);
+    this.records = new Records(nodes, AT_REST_VERSION);
     this.machines = nodes.map((id) => new Machine(this, id));
     this.machines[0]?.disk.header.write(0, FIRST_HEADER);
     this.machines[0]?.disk.header.sync();
@@ -129,6 +132,8 @@ export class World {
     }
     const growth = records.volume.inSync.length - before.inSync.length;
     if (growth !== 0) counts[name === 'replication.withdraw' ? 'withdrawn' : growth > 0 ? 'added' : 'dropped']++;
+    if (name === 'replication.open-at-rest') counts.termsAtRest++;
+    if (name === 'replication.edit') counts.edits++;
     this.#publish(name);
     return true;
   }
@@ -147,6 +152,19 @@ export class World {
     this.#publish('slot.close');
   }
 
+  /** The task is started again at `until`, on any member. */
+  stopTask(resting: readonly NodeId[], until: number): void {
+    if (!this.#hasMajority || this.resting !== undefined) return;
+    this.resting = resting;
+    this.records.desire('stopped');
+    this.#publish('task.desire');
+    this.at(until, () => {
+      this.resting = undefined;
+      this.records.desire('running');
+      this.#publish('task.desire');
+    });
+  }
+
   #poll(): void {
     this.after(POLL_MS, () => this.#poll());
     for (const machine of this.machines) {
@@ -162,6 +180,8 @@ export class World {
       // A mount that has lost the slot is removed eventually.
       if (machine.view.holder !== machine.id && this.rng.next() < (this.hasFaults ? 0.01 : 0.2)) machine.unmount();
       machine.reconcile();
+      if (machine.mount?.isAtRest && this.rng.next() < 0.2)
+        this.propose(machine, 'replication.edit', { term: Math.max(1, machine.mount.term) });
     }
   }
 
@@ -169,6 +189,7 @@ export class World {
     const { records, rng, moveTo } = this;
     this.lost = this.machines.filter(({ heardAt }) => this.now - heardAt > LOST_AFTER_MS).map(idOf);
     const { holder, volume } = records.view;
+    if (this.resting !== undefined) return;
     const isMoveReady = moveTo !== undefined && moveTo !== holder && volume.inSync.includes(moveTo);
     if (holder !== undefined) {
       if (this.lost.includes(holder) || !volume.inSync.includes(holder) || isMoveReady) this.closeSlot();
@@ -184,7 +205,7 @@ export class World {
     if (isStale) records.forceMember(node);
     // The set may change before the assignment is committed.
     this.after(this.#delay(), () => {
-      if (records.view.holder !== undefined || !this.#hasMajority) return;
+      if (records.view.holder !== undefined || this.resting !== undefined || !this.#hasMajority) return;
       records.assign(node);
       this.#publish('slot.assign');
     });

@@ -1,3 +1,4 @@
+import { Type } from 'typebox';
 import { afterRelease, withHold, withoutHold } from '#core/state/backup-holds.ts';
 import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
@@ -32,17 +33,25 @@ export const recordLiveCheck = defineCommand({
 });
 
 export const HOLD_VERSION = 12;
+/** First records version that has `isEmptied`: most of the folder was deleted, and not with its project. */
+export const EMPTIED_VERSION = 15;
 
 /** Holds the backup from before the files of a live folder were deleted. Unlike a drop in size, that is known only to the peer that saw it. */
 export const holdBackup = defineCommand({
   name: 'backup.hold',
   since: HOLD_VERSION,
-  schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema, liveFolder: Str(1024) }),
-  apply: (change, { set, root, liveFolder }) => {
+  schema: Closed({
+    set: DataSetIdSchema,
+    root: ChunkIdSchema,
+    liveFolder: Str(1024),
+    isEmptied: Type.Optional(Type.Literal(true)),
+  }),
+  apply: (change, { set, root, liveFolder, isEmptied }) => {
     const known = change.state.dataSets.get(set);
     const backup = known?.backups.find((one) => one.root === root);
     if (known === undefined || backup === undefined) return refused('not_found', `${set} has no such backup`);
-    const reason = `files of the live folder ${liveFolder.slice(-900).toWellFormed()} were deleted with the project's folder`;
+    const files = `files of the live folder ${liveFolder.slice(-900).toWellFormed()} were deleted`;
+    const reason = isEmptied ? `most ${files}` : `${files} with the project's folder`;
     // This reason says more than that of a drop in size.
     const backups = known.backups.map((one) =>
       one === backup && one.held?.cause === 'shrunk' ? withoutHold(one) : one,

@@ -28,7 +28,7 @@ export {
   type StagedBackup,
   VOLUME_IMPORT_VERSION,
 } from './core-import.ts';
-export { HOLD_VERSION, holdBackup } from './core-checks.ts';
+export { EMPTIED_VERSION, HOLD_VERSION, holdBackup } from './core-checks.ts';
 export { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from './core-stack.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next

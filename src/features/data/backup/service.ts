@@ -11,6 +11,7 @@ import { backupRoutes } from './routes/index.ts';
 import { BackgroundGate } from './service/background-gate.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
+import { deletedFilesOfRemoved } from './service/deleted-files.ts';
 import { groupWriters } from './service/group-writers.ts';
 import { createStackInstants, type StackInstants } from './service/instants/stack-instants.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
@@ -23,6 +24,7 @@ import { createSetLocks, type SetLocks } from './service/set-locks.ts';
 import { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
 import { type RunningPart, withRunningPart } from './service/running-data.ts';
 import { openReadingBudget } from './service/saved-checks.ts';
+import { createStoredFiles, type OpenStoredFiles } from './service/stored-files.ts';
 import { hasLastBackup } from './service/save-stopped.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
@@ -78,6 +80,9 @@ export interface BackupService extends FeatureService {
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
   readonly withLock: SetLocks['urgent'];
+  /** The same, but a start or a final backup cancels `work` in turn. */
+  readonly withYieldingLock: SetLocks['soon'];
+  readonly openStoredFiles: OpenStoredFiles;
   /** Runs `work` on a part of the data of a replica that runs here. Undefined if it does not, or files cannot be added to it. */
   withRunningPart<T>(
     set: DataSetId,
@@ -161,11 +166,14 @@ export async function createBackupService(
     takeLiveSnapshot: createLiveSnapshots(ctx, scheduler, dataDir),
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
+    withYieldingLock: ctx.locks.soon,
+    openStoredFiles: createStoredFiles(ctx, closing.signal),
     withRunningPart: (...args) => withRunningPart(ctx, ...args),
     // A replicated volume's stamp cannot be read once it is unmounted.
     isSaved: async (set) => scheduler.wasSavedAtStop(set) || (await hasLastBackup(ctx, set)),
     betweenBackups: ctx.locks.run,
     besideBackups: ctx.locks.beside,
+    views: { problemFields: () => deletedFilesOfRemoved(driver.peer.state()) },
     standbys: () => standbyFacts(ctx),
     routes: (app, api) => backupRoutes(app, { ...api, ...stacks, blobs, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>

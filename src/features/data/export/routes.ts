@@ -8,7 +8,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { DataSetIdSchema } from '#model/record-schemas.ts';
 import type { Transport } from '#ports/transport.ts';
 import { expectOk, metaOf } from '#services/api/context.ts';
-import { saveLastWrites } from '#services/api/last-writes.ts';
+import { saveEdits, saveLastWrites } from '#services/api/last-writes.ts';
 import { bytesOf, fields, NodeParam, route, type Routes } from '#services/api/openapi.ts';
 import { streamOf, whileWaited } from '#services/api/streaming.ts';
 import { findNode } from '#services/api/views.ts';
@@ -99,6 +99,7 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
     }),
     async (request) => {
       expectOk(await ctx.driver.readCurrent(), 'export');
+      await Promise.all([...peer.state().dataSets.keys()].map((set) => saveEdits(ctx, set)));
       return viewExport(ctx, request.query, await ctx.needs());
     },
   );

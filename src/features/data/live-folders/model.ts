@@ -3,6 +3,7 @@ import { type Static, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
 import type { Handover, TcpAddress } from '#ports/fast-route.ts';
+import { NAME_PATTERN } from '#model/task-spec.ts';
 
 export const METHOD_SERVE = 'live-folder.open';
 /** An unused folder costs a mount and a descriptor. */
@@ -54,7 +55,16 @@ const KNOWN = {
   ...OriginalState.properties,
   isBind: Type.Optional(Type.Boolean({ description: 'the directory is the source of a bind that up delivers' })),
 };
-export const Folder = Type.Object({ ...KNOWN, access: Access });
+/** Where the cluster keeps a folder's files: in the data of the task `holder`. */
+const Place = Type.Object({
+  holder: Type.String({ pattern: NAME_PATTERN }),
+  volume: Type.String({ pattern: '^\\w[\\w.-]{0,62}$' }),
+  subPath: Type.String({ maxLength: 8192 }),
+});
+export type Place = Static<typeof Place>;
+
+/** `place` is the last one that a task has named. It is needed once that task is removed. */
+export const Folder = Type.Object({ ...KNOWN, access: Access, place: Type.Optional(Place) });
 export type Folder = Static<typeof Folder>;
 export const isMount = ({ mode }: Pick<Folder, 'mode'>): boolean => mode === undefined;
 
@@ -65,12 +75,7 @@ export const FolderView = Type.Object({
 });
 export type FolderView = Static<typeof FolderView>;
 
-export const ServeRequest = Type.Object({
-  ...TARGET,
-  ...BIND,
-  replicaId: Type.String({ maxLength: 256 }),
-  access: Access,
-});
+export const ServeRequest = Type.Object({ ...TARGET, ...BIND, place: Place });
 export type ServeRequest = Static<typeof ServeRequest>;
 
 /** A place in a running container that is to show `source`. Without `source`, it is to show no live folder. */

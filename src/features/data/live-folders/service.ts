@@ -3,7 +3,6 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
-import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type CheckResult, ORIGINAL_FAULTS } from '#model/machine-faults.ts';
 import { shortList } from '#model/short-list.ts';
@@ -14,9 +13,10 @@ import type { FeatureService, Leftover } from '#services/feature-service.ts';
 import { isLocalRequest } from '#features/cluster/api-access/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { CheckQuery, DirectoryQuery, FILES, FolderView, isMount, METHOD_SERVE, MountRequest } from './model.ts';
-import type { ComposeFileOf } from './service/deletions.ts';
+import type { GuardDeps } from './service/deletions.ts';
 import type { Folders } from './service/folders.ts';
 import { readFolders } from './service/list-file.ts';
+import type { SourceDeps } from './service/source.ts';
 
 const CHECK_MS = 10_000;
 const Unmounted = Type.Object({
@@ -59,15 +59,11 @@ async function checkFolders(folders: Folders): Promise<CheckResult> {
 }
 
 /** Shows directories of tasks' volumes at paths of this machine. See README.md. */
-export function createLiveFolderService(
-  ctx: FeatureContext,
-  withDataRoot: (replica: DesiredReplica) => DesiredReplica,
-  fileOf: ComposeFileOf,
-): LiveFolderService {
+export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps & GuardDeps): LiveFolderService {
   let folders: Promise<Folders> | undefined;
   const started = Promise.withResolvers<ApiContext>();
   const open = (api: ApiContext): Promise<Folders> =>
-    (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, fileOf)));
+    (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, sources)));
   const list = async () => ({ items: (await folders)?.list() ?? [] });
   return {
     list: async () => (await list()).items,
@@ -128,7 +124,7 @@ export function createLiveFolderService(
     },
     onStream: (from, method, ...rest) =>
       method === METHOD_SERVE
-        ? import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, withDataRoot, from, ...rest))
+        ? import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, sources, from, ...rest))
         : undefined,
     start: async (api) => {
       started.resolve(api);

@@ -13,6 +13,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { copiesDir, dataRootOf } from './server/control.ts';
 import { convertRoutes } from './routes/convert.ts';
 import { volumeRoutes } from './routes/volumes.ts';
+import type { RestingVolume } from './service/at-rest.ts';
 import { Converter } from './service/converter.ts';
 import { protectBeforeFirstStart } from './service/first-start.ts';
 import { fsyncCostWarnings, METHOD_SLOWEST, slowestPath } from './service/fsync-cost.ts';
@@ -34,6 +35,8 @@ export interface ReplicationService extends FeatureService, Pick<ApiContext, 'in
   flush(set: DataSetId, signal: AbortSignal): Promise<void>;
   /** Keeps a volume mounted here until `signal` aborts, also if its task stops. Returns its data directory, or throws busy. */
   keepMounted(set: DataSetId, signal: AbortSignal): Promise<string>;
+  /** Gives a volume whose task does not run to a live folder of `stack`, until `signal` aborts. This machine must be a member. */
+  openAtRest(set: DataSetId, stack: string | undefined, signal: AbortSignal): Promise<RestingVolume>;
   /** Deletes this machine's copy, and declines a new one until `signal` aborts. Throws refused if the volume needs it. */
   giveUpCopy(set: DataSetId, signal: AbortSignal): Promise<void>;
 }
@@ -43,6 +46,7 @@ export interface LocalVolumes extends MountedVolumes {
   readonly link: ServerLink | undefined;
   openLink(): Promise<ServerLink>;
   isRecovering: MountedVolumes['isRecovering'];
+  saveEdits?: NonNullable<MountedVolumes['saveEdits']>;
 }
 
 /** Finds the volumes that are mounted already, because the backup service may need them at once. */
@@ -91,6 +95,7 @@ export function createReplicationService(
       ([{ startReplication }, link]) => (loaded = startReplication(ctx, link, backup)),
     ));
   volumes.isRecovering = (set) => loaded?.isRecovering(set) === true;
+  volumes.saveEdits = async (set, signal) => await (await running()).atRest.save(set, signal);
   const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
   const recordOf = (replica: DesiredReplica) => replicatedVolumes.get(ctx.driver.peer.state(), setOf(replica));
   const isConcerned = (replica: DesiredReplica): boolean =>
@@ -126,6 +131,7 @@ export function createReplicationService(
         await runProgram(['sync', '-f', dataRootOf(ctx.dataDir, set)], { signal });
     },
     keepMounted: async (set, signal) => (await running()).keepMounted(set, signal),
+    openAtRest: async (...args) => await (await running()).atRest.open(...args),
     giveUpCopy: async (set, signal) => (await running()).giveUpCopy(set, signal),
     views: {
       ...replicationViews(ctx.driver.peer, statuses),

@@ -79,10 +79,7 @@ export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY):
   }
   // The sooner it is restored, the fewer later writes are set aside.
   const deleted = data?.held?.findLast(({ liveFolder }) => liveFolder !== undefined);
-  if (deleted !== undefined) {
-    const next = `restore ${name} --backup ${shortId(deleted.backup)}; if you meant that: task-org backup release ${name}`;
-    return risk('FILES DELETED', deleted.reason, next);
-  }
+  if (deleted !== undefined) return risk('FILES DELETED', deleted.reason, undoOfDeletion(name, deleted.backup));
   const rewritten = data?.held?.findLast(({ cause }) => cause === 'rewritten');
   if (rewritten !== undefined) {
     const failing = data?.error ? `; new backups fail: ${data.error}` : '';
@@ -204,3 +201,7 @@ export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY):
   }
   return undefined;
 }
+
+/** The command, without the program's name, that brings the deleted files of a live folder back. */
+export const undoOfDeletion = (task: string, backup: string): string =>
+  `restore ${task} --backup ${shortId(backup)}; if you meant that: task-org backup release ${task}`;

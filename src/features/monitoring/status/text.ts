@@ -10,7 +10,7 @@ import type { CapacityView } from '#features/cluster/capacity/model.ts';
 import { ADDRESS_TASK } from '#features/network/https-domains/text.ts';
 import { causeOfRisk, explainCauses, isAway } from './causes.ts';
 import type { Problem } from './problem.ts';
-import { briefState, dataRiskOf } from './task-risks.ts';
+import { briefState, dataRiskOf, undoOfDeletion } from './task-risks.ts';
 
 // The problems that `status` and the overview show. The page bundles this file, so it imports only types and wording.
 
@@ -188,6 +188,14 @@ export function problemsOf(
     ...items.filter((task) => !isQueued(task)).flatMap(taskProblems),
     ...items.filter(isQueued).flatMap(taskProblems),
     ...risks,
+    ...(tasks.deletedFiles ?? []).map(
+      ({ task, backup, liveFolder }): Problem => ({
+        kind: 'data',
+        name: task,
+        problem: `files of the live folder ${liveFolder} were deleted`,
+        next: `task-org ${undoOfDeletion(task, backup)}`,
+      }),
+    ),
     ...(tasks.stackChecks ?? []).flatMap(({ stack, problems }) =>
       problems.map(({ problem, next }): Problem => ({ kind: 'check', name: stack, problem, next })),
     ),

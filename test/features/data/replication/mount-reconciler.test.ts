@@ -15,17 +15,20 @@ function bed() {
   const volume = { mountId: 'm', term: 1, active: {}, inSync: ['a', 'b'] };
   const mount = { set: 'db.0', mountId: 'm', term: 1, phase: 'mounted', status: { copies: [world.copy] } };
   const settingsFor = vi.fn(() => ({ plan: world.plan }));
-  const reconciler = new MountReconciler({
-    driver: {
-      peer: { self: 'a', state: () => world.state },
-      clusterView: () => ({ condition: () => ({ kind: world.condition }) }),
-    },
-    clock: { mono: () => world.now },
-    link: { isSettled: true, mounts: [mount], send: () => {} },
-    mounter: { recordOf: () => volume, planner: { settingsFor } },
-    prepared: new Map(),
-    starting: new Set(['db.0']),
-  } as never);
+  const reconciler = new MountReconciler(
+    {
+      driver: {
+        peer: { self: 'a', state: () => world.state },
+        clusterView: () => ({ condition: () => ({ kind: world.condition }) }),
+      },
+      clock: { mono: () => world.now },
+      link: { isSettled: true, mounts: [mount], send: () => {} },
+      mounter: { recordOf: () => volume, planner: { settingsFor } },
+      prepared: new Map(),
+      starting: new Set(['db.0']),
+    } as never,
+    {} as never,
+  );
   const plansIn = (seconds: number): number => {
     settingsFor.mockClear();
     for (let i = 0; i < seconds; i++, world.now += 1000) reconciler.run();
@@ -64,26 +67,29 @@ test('the replica on a stalled volume is killed after its stop grace, and only t
   const { state } = story(init, submit('db', { stopGraceMs: 3000 }));
   const actions: string[] = [];
   let now = 0;
-  const reconciler = new MountReconciler({
-    driver: {
-      peer: { self: 'a', state: () => state },
-      post: ({ event }: { event: { type: string } }) => actions.push(`${now} ${event.type}`),
-    },
-    clock: { mono: () => now },
-    log: { warn: () => {} },
-    link: {
-      isSettled: true,
-      mounts: [{ set: 'db.0', mountId: 'm', term: 1, phase: 'mounted', status: { stalledMs: 5000 } }],
-      send: (call: string) => actions.push(`${now} ${call}`),
-    },
-    supervisor: {
-      registered: () => new Set(['db.0.1.1.1', 'db.1.1.1.1', 'web.0.1.1.1']),
-      deadline: (replicaId: string) => actions.push(`${now} kill ${replicaId}`),
-    },
-    mounter: { recordOf: () => undefined },
-    prepared: new Map(),
-    starting: new Set(['db.0']),
-  } as never);
+  const reconciler = new MountReconciler(
+    {
+      driver: {
+        peer: { self: 'a', state: () => state },
+        post: ({ event }: { event: { type: string } }) => actions.push(`${now} ${event.type}`),
+      },
+      clock: { mono: () => now },
+      log: { warn: () => {} },
+      link: {
+        isSettled: true,
+        mounts: [{ set: 'db.0', mountId: 'm', term: 1, phase: 'mounted', status: { stalledMs: 5000 } }],
+        send: (call: string) => actions.push(`${now} ${call}`),
+      },
+      supervisor: {
+        registered: () => new Set(['db.0.1.1.1', 'db.1.1.1.1', 'web.0.1.1.1']),
+        deadline: (replicaId: string) => actions.push(`${now} kill ${replicaId}`),
+      },
+      mounter: { recordOf: () => undefined },
+      prepared: new Map(),
+      starting: new Set(['db.0']),
+    } as never,
+    {} as never,
+  );
   for (; now <= 6000; now += 1000) reconciler.run();
   expect(actions).toEqual(['5000 killing', '5000 kill db.0.1.1.1', '6000 close']);
 });

@@ -4,6 +4,7 @@ import { taskDesire } from '#core/state/apply-tasks.ts';
 import { addEvent } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { replacements } from '#core/state/replacements.ts';
+import { hasUnsavedEdits } from '#core/state/resting-volumes.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { createHash, stableText } from '#core/state/stable.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -37,7 +38,8 @@ export const ejectStack = defineCommand({
     const { state, by, at } = change;
     const [tasks, replacement] = [stackTasks(state, stack), replacements.get(state, attempt)];
     const { choices, undo: _, ...before } = adoptions.get(state, stack) ?? { phase: undefined };
-    if (replacement === undefined || tasks.some(isActive) || basis !== dataVersion(state, stack))
+    const isEdited = stackDataSets(state, stack).some(({ id }) => hasUnsavedEdits(state, id));
+    if (replacement === undefined || tasks.some(isActive) || isEdited || basis !== dataVersion(state, stack))
       return refused('stale', 'the stack has run or changed meanwhile; run the command again');
     if (before.phase !== undefined && before.phase !== 'adopted' && before.phase !== 'ejected')
       return refused('refused', 'the stack is being adopted');

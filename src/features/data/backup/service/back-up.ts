@@ -131,7 +131,8 @@ export async function backUp(
   if (settled && equalsExpiredBackup(ctx, { ...stamp, root: taken.root, settled })) return record;
   const backup = await withLoss(ctx, set, record, { isStopped: settled, isReread: found.root === null }, signal);
   ctx.unconfirmed.proposed(set, backup, ancestors);
-  const isOnAllCopies = !settled && taken.flushError === undefined;
+  const isAtRest = activeVolume(peer.state(), set)?.atRest !== undefined;
+  const isOnAllCopies = (!settled || isAtRest) && taken.flushError === undefined;
   const volumeId =
     isOnAllCopies && clusterSupports(peer.state(), BACKUP_VOLUME_VERSION) ? baselines?.next.volume : undefined;
   const recorded = commit(ctx, `the backup of ${set}`, entryOf?.(backup) ?? ordinaryEntry(found, backup, volumeId));

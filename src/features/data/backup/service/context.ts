@@ -32,6 +32,8 @@ export interface MountedVolumes {
     set: DataSetId,
     since: number | undefined,
   ): Promise<{ readonly id: string; readonly period: number; readonly written: readonly Extent[] }>;
+  /** Backs up what live folders have written to a volume at rest, of which this machine is a member. */
+  saveEdits?(set: DataSetId, signal: AbortSignal): Promise<void>;
   /** Flushes and unmounts the set's volume, if it is mounted here. */
   close(set: DataSetId, signal: AbortSignal): Promise<void>;
 }

@@ -82,7 +82,7 @@ export async function retryAfterRepair<T>(
 }
 
 /** Whether the records say that the files equal the backup that an operator has just chosen, although some were found to differ. */
-export const needsRepair = ({ base }: DesiredReplica, stamp: LocalStamp): boolean =>
+export const needsRepair = ({ base }: Pick<DesiredReplica, 'base'>, stamp: LocalStamp): boolean =>
   stamp.differing !== undefined &&
   stamp.settled &&
   base?.chosen !== undefined &&

@@ -1,17 +1,16 @@
 import { canReuseLocalData, type LocalStamp } from '#core/backup/start.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
-import { backupOf, type ChunkId, type DataSetId, dataSetOf, LAYER_PARTS } from '#model/backups.ts';
+import { backupOf, type ChunkId, type DataPart, type DataSetId, LAYER_PARTS } from '#model/backups.ts';
 import { unreadableChunk } from '#model/chunk-id.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { OnProgress } from '#model/progress.ts';
-import type { Runtime } from '#ports/runtime.ts';
 import { backUp } from './back-up.ts';
 import { type BackupContext, epochIdFor } from './context.ts';
 import { checkUpdate, needsRepair } from './differing-files.ts';
-import { hasOtherImageVolumes, partsOf, splitByStamp } from './image-parts.ts';
+import { hasOtherImageVolumes, splitByStamp } from './image-parts.ts';
 import { isBackedUp, isSavedHere, wasRemoved } from './orphaned-data.ts';
 import { keepingValidity, noteStopped } from './reused-data.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
@@ -90,14 +89,20 @@ export async function saveReplaced(
   return root;
 }
 
+/** The replica that is to start from `base`. */
+interface Successor extends Pick<DesiredReplica, 'taskId' | 'generation' | 'base'> {
+  readonly set: DataSetId;
+  /** The directories that it needs for the backup `root`. */
+  partsFor(stamp: LocalStamp, root: ChunkId): Promise<readonly DataPart[]>;
+}
+
 /** The stamp of files that equal a backup or are being updated from one, if the replica needs a restore and can start from them. */
 async function startingPoint(
   ctx: BackupContext,
-  replica: DesiredReplica,
+  replica: Successor,
   signal: AbortSignal,
 ): Promise<LocalStamp | undefined> {
-  const { base, spec, slot, generation } = replica;
-  const set = dataSetOf(spec.name, slot);
+  const { base, set, generation } = replica;
   const stamp = base?.chosen && (await trustedStamp(ctx, set));
   if (!stamp || wasRemoved(ctx, stamp)) return undefined;
   if (canReuseLocalData(replica, epochIdFor(ctx, generation), stamp) && !needsRepair(replica, stamp)) return undefined;
@@ -121,8 +126,7 @@ async function startingPoint(
  */
 export async function restoreInPlace(
   ctx: BackupContext,
-  replica: DesiredReplica,
-  runtime: Runtime,
+  replica: Successor,
   signal: AbortSignal,
   onProgress: OnProgress,
 ): Promise<void> {
@@ -130,6 +134,7 @@ export async function restoreInPlace(
   const { base, taskId } = replica;
   const found = await startingPoint(ctx, replica, signal);
   if (found === undefined || found.root === null || base === undefined) return;
+  const partsFor = (root: ChunkId) => replica.partsFor(found, root);
   const { updatingTo, root: first, differing: _, ...stamp } = found;
   const { set } = stamp;
   const begun = clock.mono();
@@ -143,7 +148,7 @@ export async function restoreInPlace(
 
   async function update(from: ChunkId, root: ChunkId, isResumed: boolean): Promise<void> {
     await fetchDifference(ctx, { set, from, root, holders: base?.holders ?? [] }, signal);
-    const wanted = await partsOf(ctx, runtime, replica, { stamp: found, root }, signal);
+    const wanted = await partsFor(root);
     const before = (await local.stamp(set)) ?? { ...stamp, root: from };
     if (hasOtherImageVolumes(before, wanted)) throw new TaskOrgError('refused', 'its volumes are in other directories');
     const { untracked } = splitByStamp(before, wanted);

@@ -85,7 +85,8 @@ async function prepareData(
   const { local } = ctx;
   const set = dataSetOf(replica.spec.name, replica.slot);
   const { taskId, generation, base } = replica;
-  await restoreInPlace(ctx, replica, runtime, signal, onProgress);
+  const partsFor = (stamp: LocalStamp, root: ChunkId) => partsOf(ctx, runtime, replica, { stamp, root }, signal);
+  await restoreInPlace(ctx, { ...replica, set, partsFor }, signal, onProgress);
   const found = await trustedStamp(ctx, set);
   const isRemoved = found !== undefined && wasRemoved(ctx, found);
   if (isRemoved) await removeData(ctx, found);

@@ -4,7 +4,7 @@ import type { ReplicaId } from '#core/reconcile/types.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
 import { dependentsOf } from '#core/state/groups.ts';
-import { hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
+import { activeVolume, hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -23,6 +23,7 @@ import { dataOf, isInVolume } from './volume-context.ts';
  */
 export async function saveStopped(ctx: BackupContext, set: DataSetId, outer: AbortSignal): Promise<void> {
   const { peer } = ctx;
+  if (activeVolume(peer.state(), set)?.atRest !== undefined) return await ctx.volumes?.saveEdits?.(set, outer);
   await ctx.locks.urgent(set, outer, async (signal) => {
     const { task, slot } = ownerOf(peer.state(), set) ?? {};
     if (task === undefined || slot === undefined) throw new TaskOrgError('not_found', `no task has the data ${set}`);

@@ -17,6 +17,7 @@ import { type BackupContext, newestOf } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
 import { partsOf, partsToBackUp, withRemovedVolumes } from './image-parts.ts';
 import { isBackedUp, isInUse, removeData, wasRemoved } from './orphaned-data.ts';
+import { restoreAtRest } from './restore-at-rest.ts';
 import { prefetchData, type RestoreOutcome, restoreData } from './restore.ts';
 import { saveReplaced } from './restore-in-place.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
@@ -37,7 +38,7 @@ interface VolumeStart {
   readonly onProgress: OnProgress;
 }
 
-/** The caller of the first four holds the data set's lock, and no replica is running. */
+/** The caller of the first six holds the data set's lock, and no replica is running. */
 export interface VolumeData {
   /** The replica continues with whatever the volume holds. No backup replaces any of it. */
   resume(start: VolumeStart): Promise<void>;
@@ -47,6 +48,10 @@ export interface VolumeData {
   moveIn(start: VolumeStart): Promise<DataBase | undefined>;
   /** Backs the volume up and restores that on this machine's own disk. */
   moveOut(start: VolumeStart): Promise<void>;
+  /** Precedes edits of a mounted volume that no replica uses, so that its next backup looks for them. */
+  beginEdits(set: DataSetId, root: string, signal: AbortSignal): Promise<void>;
+  /** Changes a volume that holds nothing but a backup to the newest one, and returns that. Throws refused if only a start can. */
+  restoreAtRest(set: DataSetId, root: string, signal: AbortSignal): Promise<DataBase>;
   /** Backs up a mounted volume that no replica uses, unless that has been done. Returns the backup. A start cancels it. */
   save(set: DataSetId, signal: AbortSignal): Promise<ChunkId | undefined>;
   /** While the replica runs, restores its data into `root`, or without one out of its volume. */
@@ -83,11 +88,24 @@ async function stampVolume(
 ): Promise<[LocalStamp, boolean]> {
   const set = setOf(replica);
   const { taskId, generation } = replica;
-  const state = ctx.peer.state();
   const before = await ctx.local.stamp(set);
-  const epochId = epochIdOf(state.cluster, generation.epoch);
+  const epochId = epochIdOf(ctx.peer.state().cluster, generation.epoch);
   const isSame = before !== undefined && isSameReplica(replica, epochId, before);
   const parts = withRemovedVolumes(ctx, before, await partsOf(ctx, runtime, replica, { stamp: before }, signal));
+  const writer = { set, taskId, generation, epochId, parts: partsToBackUp(ctx, replica, parts) };
+  const sequence = isSame && { sequence: before.sequence ?? 0 };
+  return [await stampForWrites(ctx, before, { ...writer, ...sequence }, signal), isSame];
+}
+
+/** Replaces the stamp `before` by one that says that the files may change from now on. */
+async function stampForWrites(
+  ctx: BackupContext,
+  before: LocalStamp | undefined,
+  writer: Pick<LocalStamp, 'set' | 'taskId' | 'generation' | 'epochId' | 'parts' | 'sequence'>,
+  signal: AbortSignal,
+): Promise<LocalStamp> {
+  const { set } = writer;
+  const state = ctx.peer.state();
   const newest = newestOf(ctx, set);
   // The volume descends from every backup that is recorded, whichever of them its stamp knows, unless its disk has lost writes.
   const hasLostWrites = before !== undefined && newest !== undefined && isRolledBack(before, newest, undefined);
@@ -98,14 +116,16 @@ async function stampVolume(
   // The next backup fetches the index of `root`, and needs that of the baseline unless the files equal a backup.
   const root = settled ?? baseline?.root ?? recorded;
   const stamp: LocalStamp = {
-    ...{ set, taskId, generation, epochId, root, parent, settled: false, parts: partsToBackUp(ctx, replica, parts) },
+    ...writer,
+    root,
+    parent,
+    settled: false,
     ...(parent !== null && { recorded: true }),
-    ...(isSame && { sequence: before.sequence ?? 0 }),
     ...(baseline && { baseline }),
   };
   if (before !== undefined && settled !== null) await continueFrom(ctx, before, { ...stamp, root: settled }, signal);
   await ctx.local.write(stamp);
-  return [stamp, isSame];
+  return stamp;
 }
 
 async function holdsAnything({ parts }: LocalStamp): Promise<boolean> {
@@ -194,6 +214,15 @@ export function createVolumeData(
         await ctx.local.write({ ...earlier, partial: true, settled: true });
       await restore(ctx, { ...start, replica: fromNewest(ctx, start.replica) });
     },
+    beginEdits: async (set, root, signal) => {
+      const volume = inVolume(ctx, root);
+      const before = await volume.local.stamp(set);
+      if (before === undefined || before.partial)
+        throw new TaskOrgError('refused', `the volume of ${set} is not complete until its task has started`);
+      const { taskId, generation, epochId, parts, sequence = 0 } = before;
+      await stampForWrites(volume, before, { set, taskId, generation, epochId, parts, sequence }, signal);
+    },
+    restoreAtRest: (set, root, signal) => restoreAtRest(inVolume(ctx, root), set, root, signal),
     save: (set, outer) =>
       ctx.locks.run(set, outer, async (signal) => {
         const volume = dataOf(ctx, set);

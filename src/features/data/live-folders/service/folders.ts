@@ -31,11 +31,12 @@ import {
   mountSourceOf,
 } from '../model.ts';
 import { keepBootUnit } from './boot-unit.ts';
-import { type ComposeFileOf, DeletionGuard } from './deletions.ts';
+import { DeletionGuard, type GuardDeps } from './deletions.ts';
 import { readFolders } from './list-file.ts';
 import { linkToMountProcess, type MountLink } from './mount-process.ts';
+import { findVolume, withPlace } from './place.ts';
 import { Relay } from './relay.ts';
-import { findVolume } from './source.ts';
+import type { SourceDeps } from './source.ts';
 import { runTool, updateContainers } from './tools.ts';
 
 /** A synchronized folder keeps its own owner and mode. */
@@ -57,7 +58,7 @@ interface Entry {
 export class Folders {
   readonly #ctx: FeatureContext;
   readonly #api: ApiContext;
-  readonly #fileOf: ComposeFileOf;
+  readonly #sources: SourceDeps & GuardDeps;
   readonly #entries = new Map<string, Entry>();
   #link: MountLink | undefined;
   /** The mounts that `settle` has dealt with. */
@@ -65,11 +66,11 @@ export class Folders {
   #errors: readonly string[] = [];
   readonly #inTurn = serialQueue();
 
-  constructor(ctx: FeatureContext, api: ApiContext, fileOf: ComposeFileOf) {
-    this.#fileOf = fileOf;
+  constructor(ctx: FeatureContext, api: ApiContext, sources: SourceDeps & GuardDeps) {
+    this.#sources = sources;
     this.#ctx = ctx;
     this.#api = api;
-    for (const folder of readFolders(ctx.dataDir)) this.#start(folder);
+    for (const folder of readFolders(ctx.dataDir)) this.#start(withPlace(ctx.driver.peer.state(), folder));
     // The boot unit names the program of this release.
     this.#inTurn(() => this.#save(this.#folders()))
       .then(() => this.settle())
@@ -77,7 +78,7 @@ export class Folders {
   }
 
   list(): FolderView[] {
-    return [...this.#entries.values()].map(({ folder: { access: _, ...folder }, relay }) => {
+    return [...this.#entries.values()].map(({ folder: { access: _, place: _place, ...folder }, relay }) => {
       const problem = relay?.problem;
       return { ...folder, isConnected: problem === undefined, ...(problem && { problem }) };
     });
@@ -117,7 +118,8 @@ export class Folders {
   async mount(request: MountRequest): Promise<void> {
     await this.#inTurn(async () => {
       const known = this.#entries.get(request.directory)?.folder;
-      const folder = await (request.volume === undefined ? this.#ofTask(request, known) : this.#ofBind(request, known));
+      const wanted = await (request.volume === undefined ? this.#ofTask(request, known) : this.#ofBind(request, known));
+      const folder = withPlace(this.#ctx.driver.peer.state(), wanted);
       if (!sameValue(folder, known)) await this.#put(folder, known);
     });
     await this.settle();
@@ -326,14 +328,15 @@ export class Folders {
   #start(folder: Folder): void {
     this.#stop(folder.directory);
     if (!isMount(folder)) return void this.#entries.set(folder.directory, { folder });
-    const guard = new DeletionGuard(this.#api, folder, this.#fileOf);
+    const guard = new DeletionGuard(this.#api, folder, this.#sources);
     const relay = new Relay(folder, {
       ctx: this.#ctx,
       api: this.#api,
       // The entry must be listed before the mount process is configured.
       expectMounted: () => Promise.resolve().then(() => this.#expectMounted(folder.directory)),
       expectAllowed: () => this.#expectAllowed(folder),
-      beforeDeletion: (_name, node) => guard.beforeDeletion(node),
+      sources: this.#sources,
+      beforeDeletion: (name) => guard.beforeDeletion(name),
     });
     this.#entries.set(folder.directory, { folder, relay });
   }

@@ -13,7 +13,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { messagesOf, readJson, sendJson } from '../fuse/protocol.ts';
 import { CONNECT_MS, FILES, type Folder, METHOD_SERVE, type MountAnswer, type MountQuestion, Offer } from '../model.ts';
 import { connectLocally } from './serve.ts';
-import { type Located, locateSource } from './source.ts';
+import { type Located, locateSource, type SourceDeps } from './source.ts';
 
 // Connects a mount to a file server when the mount asks for one. An unused folder has no connection and no timer.
 
@@ -31,12 +31,13 @@ const checkOffer = checker(Offer);
 export interface RelayDeps {
   readonly ctx: FeatureContext;
   readonly api: ApiContext;
+  readonly sources: SourceDeps;
   /** Mounts the folder if need be, or rejects. */
   expectMounted(): Promise<void>;
   /** Throws if the folder may not be connected. */
   expectAllowed(): void;
   /** Never rejects. */
-  beforeDeletion(name: string, node: NodeId): Promise<void>;
+  beforeDeletion(name: string): Promise<void>;
 }
 
 /** The relays of one agent by directory, and the socket on which the mount process reaches them. */
@@ -131,10 +132,7 @@ export class Relay {
 
   /** Resolves when the mount's socket is no longer needed. Never rejects. */
   async answer({ deletion }: MountQuestion, socket: Socket): Promise<void> {
-    if (deletion !== undefined) {
-      if (typeof this.#observed !== 'string') await this.#deps.beforeDeletion(deletion, this.#observed.node);
-      return;
-    }
+    if (deletion !== undefined) return await this.#deps.beforeDeletion(deletion);
     const left = new AbortController();
     socket.once('close', () => left.abort());
     for (let isFirst = true; !left.signal.aborted && !this.#stopping.signal.aborted; isFirst = false) {
@@ -173,7 +171,7 @@ export class Relay {
   async #connect(mount: Socket | undefined, left: AbortSignal): Promise<void> {
     try {
       this.#deps.expectAllowed();
-      await this.#connectTo(await locateSource(this.#deps.api, this.#folder), mount, left);
+      await this.#connectTo(await locateSource(this.#deps.api, this.#deps.sources, this.#folder), mount, left);
     } catch (error) {
       const problem = problemOf(toTaskOrgError(error));
       if (left.aborted) throw error;

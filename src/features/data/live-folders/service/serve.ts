@@ -2,7 +2,6 @@ import type { ChildProcess } from 'node:child_process';
 import { randomBytes, randomUUID } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { frame } from '#model/framing.ts';
@@ -13,7 +12,7 @@ import { handOver } from '#services/fast/hand-over.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { type FromServer, type Offer, type ServerConfig, ServeRequest, type ToServer } from '../model.ts';
 import { returnServer, takeServer } from './server-pool.ts';
-import { openSource, type Source } from './source.ts';
+import { openSource, type Source, type SourceDeps } from './source.ts';
 
 // Serves a live folder from the machine that has its files. The agent starts a file server, offers the mount a connection to it, and
 // permits its work. No data passes through the agent.
@@ -121,7 +120,7 @@ class Session {
 /** Writes an `Offer` to the stream, and serves until the mount disconnects, the stream is closed, or the source ends. */
 export async function serveFolder(
   ctx: FeatureContext,
-  withDataRoot: (replica: DesiredReplica) => DesiredReplica,
+  sources: SourceDeps,
   from: NodeId,
   payload: Uint8Array,
   stream: ByteStream,
@@ -137,14 +136,14 @@ export async function serveFolder(
   stream.source[Symbol.asyncIterator]().next().then(end, end);
   let watch: NodeJS.Timeout | undefined;
   try {
-    const source = await openSource(ctx, withDataRoot, request, inUse.signal);
+    const source = await openSource(ctx, sources, request, inUse.signal);
     inUse.signal.throwIfAborted();
     session = new Session(source);
     watch = setInterval(() => (signal.aborted || source.hasEnded()) && end(), WATCH_MS);
     const config = {
       ...source.config,
       hasRealOwners: request.volume !== undefined,
-      protectsDatabases: source.allowChange === undefined,
+      protectsDatabases: source.isRunning,
     };
     if (!(await session.open(config, credentials))) {
       const problem = `cannot open ${request.task}:${request.path} as a directory (${await session.closed()})`;

@@ -37,9 +37,13 @@ export function assignedTo(state: ClusterState, set: DataSetId): NodeId | undefi
   return slotState?.kind === 'assigned' ? slotState.node : undefined;
 }
 
-const changed = (set: DataSetId) => refused('stale', `the replicated volume of ${set} has changed meanwhile`);
+export const changed = (set: DataSetId) => refused('stale', `the replicated volume of ${set} has changed meanwhile`);
 const notHere = (set: DataSetId) => refused('stale', `${set} is not assigned to this machine`);
 const epochIdIn = (state: ClusterState): string => state.cluster?.epochId ?? '';
+
+/** Whether a machine may restore the volume in place: it has the slot, or has mounted the volume at rest. */
+const mayRestore = ({ state, by }: Change, set: DataSetId, { atRest, primary }: VolumeRecord): boolean =>
+  (assignedTo(state, set) ?? (atRest && primary)) === by;
 
 /** No replica has used it since it was filled, or since its last backup. */
 const holdsOnlyBackups = (state: ClusterState, set: DataSetId, { active, saved, term }: VolumeRecord): boolean =>
@@ -108,7 +112,14 @@ export const openVolume = defineCommand({
     if (volume.epochId !== epochIdIn(state)) return changed(set);
     const inSync = volume.inSync.filter((node) => node === by || !drop.includes(node));
     const reason = clusterSupports(state, 11) ? MACHINE_AWAY : 'its machine was lost';
-    putMembers(c, set, { ...volume, term: volume.term + 1, primary: by, mountId }, inSync, reason);
+    const { atRest: _atRest, ...forReplica } = volume;
+    putMembers(
+      c,
+      set,
+      { ...(continues ? volume : forReplica), term: volume.term + 1, primary: by, mountId },
+      inSync,
+      reason,
+    );
     return OK;
   },
 });
@@ -195,7 +206,7 @@ export const activateVolume = defineCommand({
   apply: (c, { set, mountId, chosen }) => {
     const volume = replicatedVolumes.get(c.state, set);
     if (volume?.mountId !== mountId) return changed(set);
-    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    if (!mayRestore(c, set, volume)) return notHere(set);
     const { base: _base, ...filled } = volume;
     replicatedVolumes.put(c, set, { ...filled, active: { chosen } });
     return OK;
@@ -210,7 +221,7 @@ export const deactivateVolume = defineCommand({
   apply: (c, { set, mountId, base }) => {
     const volume = reusableVolume(c.state, set);
     if (volume?.mountId !== mountId) return changed(set);
-    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    if (!mayRestore(c, set, volume)) return notHere(set);
     const { active: _active, saved: _saved, ...unused } = volume;
     replicatedVolumes.put(c, set, { ...unused, base });
     return OK;

@@ -2,7 +2,7 @@ import type { ReadingBudget } from '#core/backup/reading-budget.ts';
 import type { DataSetId } from '#model/backups.ts';
 import type { ReplicationPolicy } from '#model/task-replication.ts';
 import type { SpaceKeeper } from '#storage/blobs/space-keeper.ts';
-import type { VolumeData } from '#features/data/backup/service.ts';
+import type { BackupService, VolumeData } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { LastStates } from './last-states.ts';
 import type { Mounter } from './mounter.ts';
@@ -13,6 +13,7 @@ export interface ReplicationContext extends FeatureContext {
   readonly mounter: Mounter;
   readonly lastStates: LastStates;
   readonly data: VolumeData;
+  readonly withYieldingLock: BackupService['withYieldingLock'];
   readonly budget: ReadingBudget;
   readonly space: Pick<SpaceKeeper, 'ledger' | 'makeRoom'>;
   /** Slots whose replica is being started. Their mounts are left alone. */

@@ -9,6 +9,7 @@ import { unlessAborted } from '#model/unless-aborted.ts';
 import { stopTimeMs } from '#model/task-hooks.ts';
 import { assignedTo, markSaved } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
+import type { AtRest } from './at-rest.ts';
 import type { ReplicationContext } from './context.ts';
 import { createDamageReporter } from './damage-reports.ts';
 import { Restarts } from './restarts.ts';
@@ -56,11 +57,13 @@ class Tracked {
 export class MountReconciler {
   readonly restarts: Restarts;
   readonly #ctx: ReplicationContext;
+  readonly #atRest: AtRest;
   readonly #reportDamage: ReturnType<typeof createDamageReporter>;
   readonly #tracked = new Map<string, Tracked>();
 
-  constructor(ctx: ReplicationContext) {
+  constructor(ctx: ReplicationContext, atRest: AtRest) {
     this.#ctx = ctx;
+    this.#atRest = atRest;
     this.restarts = new Restarts(ctx);
     this.#reportDamage = createDamageReporter(ctx);
   }
@@ -121,7 +124,7 @@ export class MountReconciler {
       volume?.active !== undefined || ownerOf(state, set)?.task.spec.replication !== undefined || prepared.has(set);
     const isWanted = holder !== undefined && (starting.has(set) || (volume !== undefined && isUsed));
     // The last machine to shut down keeps its slots, and has no majority that could drop the absent copies.
-    const isStaying = isWanted && !driver.peer.isStoppingTasks();
+    const isStaying = (isWanted || volume?.atRest !== undefined) && !driver.peer.isStoppingTasks();
     tracked.unwantedSince = isStaying ? undefined : (tracked.unwantedSince ?? clock.mono());
     const unwantedMs = clock.mono() - (tracked.unwantedSince ?? Number.POSITIVE_INFINITY);
     const isStuck = mount.status.stalledMs > STALLED_MS && unwantedMs > tracked.graceMs + KILL_AFTER_GRACE_MS;
@@ -138,7 +141,10 @@ export class MountReconciler {
     if (clock.mono() < tracked.busyUntil || phase === 'closing') return;
     if (phase === 'orphaned' && volume !== undefined)
       this.#act(mount, tracked, 'resume', mounter.resume(mount, this.#ctx.closing));
-    else if (!isWanted && !this.#isInUse(mount, volume, tracked))
+    else if (volume?.atRest !== undefined && !starting.has(set)) {
+      const step = this.#atRest.nextStep(mount);
+      if (step !== undefined) this.#act(mount, tracked, 'unmount', step);
+    } else if (!isWanted && !this.#isInUse(mount, volume, tracked))
       this.#act(mount, tracked, 'unmount', this.#unmount(mount));
     else if (isWanted && volume !== undefined) this.#leaveFailingDisk(mount, volume, tracked);
   }
@@ -219,8 +225,8 @@ export class MountReconciler {
   ): boolean {
     const { driver, starting, readers, clock } = this.#ctx;
     if (starting.has(set) || [...readers].some((reader) => reader.set === set)) return true;
-    // It was being filled, so no replica has used it.
-    if (volume !== undefined && volume.active === undefined) return false;
+    // It was being filled, or is mounted at rest, so no replica has used it.
+    if (volume !== undefined && (volume.active === undefined || volume.atRest !== undefined)) return false;
     const { tasks } = driver.peer.state();
     const fencedMs = fencedWithinMs(driver.peer.state(), driver.peer.self);
     // A runtime that has not answered may run a replica that this agent has not seen, until that is fenced.

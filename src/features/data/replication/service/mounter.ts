@@ -18,6 +18,7 @@ import type { ReplicationPolicy } from '#model/task-replication.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
+import { openAtRest } from '../core/at-rest.ts';
 import { createVolume, openVolume, reportDamage, withdrawCopy } from '../core/commands.ts';
 import type { MountView, OpenRequest, CopyIntegrity } from '../server/control.ts';
 import { copyDir } from '../server/copy-layout.ts';
@@ -29,6 +30,9 @@ const POLL_MS = 10;
 const APPLY_MS = 5000;
 /** The old primary may change the record until this machine's assignment is applied everywhere. */
 const ATTEMPTS = 3;
+
+/** A replica never runs in a term at rest. */
+type Purpose = 'replica' | 'at-rest';
 
 const randomId = (): string => randomBytes(16).toString('hex');
 
@@ -86,18 +90,19 @@ export class Mounter {
   }
 
   /** Mounts the recorded volume. Throws no_runtime if this machine's copy cannot be used, so that another machine is tried. */
-  async mount(set: DataSetId, signal: AbortSignal): Promise<void> {
+  async mount(set: DataSetId, signal: AbortSignal, purpose: Purpose = 'replica'): Promise<void> {
     const mount = await this.current(set, signal);
     const isOfThisEpoch = this.recordOf(set)?.epochId === this.#ctx.driver.peer.state().cluster?.epochId;
     const isOutdated = mount?.awaitsGrowth || mount?.hasLargeSectors || mount?.fault !== undefined;
-    if (mount !== undefined && isOfThisEpoch && !isOutdated) return;
+    const isForPurpose = (this.recordOf(set)?.atRest === undefined ? 'replica' : 'at-rest') === purpose;
+    if (mount !== undefined && isOfThisEpoch && isForPurpose && !isOutdated) return;
     if (mount !== undefined)
       await unlessAborted(
         this.#link.call('close', { mountId: mount.mountId, force: !isOfThisEpoch || mount.fault === 'sync-failed' }),
         signal,
       );
     const mountId = randomId();
-    await retry(() => this.#beginTerm(set, mountId), {
+    await retry(() => this.#beginTerm(set, mountId, purpose), {
       attempts: ATTEMPTS,
       retryIf: (error) => (error as TaskOrgError).code === 'refused',
       beforeRetry: () => this.#ctx.driver.readCurrent(),
@@ -157,12 +162,19 @@ export class Mounter {
     return volume;
   }
 
-  async #beginTerm(set: DataSetId, mountId: string): Promise<void> {
+  async #beginTerm(set: DataSetId, mountId: string, purpose: Purpose): Promise<void> {
     const { dataDir, driver } = this.#ctx;
     const volume = this.#require(set);
-    const { id, parent = id, checkpoint } = volume;
+    const { id, parent = id, checkpoint, revision } = volume;
     if (!volume.inSync.includes(driver.peer.self))
       throw new TaskOrgError('no_runtime', 'this machine has no in-sync copy of its volumes');
+    if (purpose === 'at-rest')
+      return await this.commit(
+        set,
+        openAtRest,
+        { set, id, revision, mountId },
+        (now) => (now?.term ?? 0) > volume.term,
+      );
     if (volume.epochId === driver.peer.state().cluster?.epochId) return await this.#commitTerm(set, volume, mountId);
     // The other copies are about to be given up.
     const onDisk = existsSync(copyDir(dataDir, id)) || checkpoint > 0 ? id : parent;

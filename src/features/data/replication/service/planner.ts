@@ -13,7 +13,7 @@ import type { PeerDriver } from '#driver/peer-driver.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
 import { isSmallMachine } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
-import { DEFAULT_REPLICATION, type ReplicationPolicy } from '#model/task-replication.ts';
+import { DEFAULT_REPLICATION, MIN_VOLUME_BYTES, type ReplicationPolicy } from '#model/task-replication.ts';
 import type { Clock } from '#ports/clock.ts';
 import { type Absence, awaitedMachines, isWorthWaiting, trackAbsence } from '../core/absence.ts';
 import { planCopies, siblingsOf } from '../core/plan.ts';
@@ -127,7 +127,7 @@ export class Planner {
       fittedAt: new Map(volume.inSync.map((node) => [node, now])),
     };
     this.#memory.set(set, memory);
-    memory.policy = owner?.task.spec.replication ?? fallback ?? { ...memory.policy, minCopies: 1 };
+    memory.policy = owner?.task.spec.replication ?? fallback ?? { ...memory.policy, ...volume.atRest, minCopies: 1 };
     const { status, damage } = mounts.find((mount) => mount.set === set) ?? {};
     if (memory.unfinished?.id !== volume.id) memory.unfinished = new UnfinishedCopies(volume.id, this.#dataDir);
     if (status !== undefined) memory.unfinished.note(volume, memory.policy.copies, status, now);
@@ -186,6 +186,8 @@ export class Planner {
     });
     memory.targets = plan.targets;
     const { revision, inSync, checkpoint } = volume;
-    return { record: { revision, inSync, checkpoint }, plan, sizeBytes: memory.policy.sizeBytes ?? null };
+    // The limit of a removed task is not known, and a file system cannot shrink.
+    const sizeBytes = volume.atRest && !owner ? MIN_VOLUME_BYTES : (memory.policy.sizeBytes ?? null);
+    return { record: { revision, inSync, checkpoint }, plan, sizeBytes };
   }
 }

@@ -13,6 +13,7 @@ import type { BackupService } from '#features/data/backup/service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { changeMembers } from '../core/commands.ts';
 import { dataRootOf } from '../server/control.ts';
+import { AtRest } from './at-rest.ts';
 import { compareCopies } from './comparisons.ts';
 import type { ReplicationContext } from './context.ts';
 import { createIdleCopyCheck } from './idle-copies.ts';
@@ -43,6 +44,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     mounter,
     lastStates: new LastStates({ ...deps, link, mounter, closing: closing.signal }),
     data: backup.volumeData,
+    withYieldingLock: backup.withYieldingLock,
     budget: backup.budget,
     space: backup.space,
     starting: new Set(),
@@ -51,7 +53,8 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     prepared: new Map(),
     closing: closing.signal,
   };
-  const reconciler = new MountReconciler(ctx);
+  const atRest = new AtRest(ctx);
+  const reconciler = new MountReconciler(ctx, atRest);
   const leftovers = new Leftovers(ctx);
   const checkIdleCopies = createIdleCopyCheck(ctx);
   /** The records that a restarted agent finds on its disk may be older than its mounts. */
@@ -107,6 +110,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
   const rounds = startRounds(
     { clock, pauseMs: ROUND_MS },
     async () => {
+      if (records === 'current') atRest.takeUpUnfinished();
       await leftovers.run();
       if (records === 'current') await checkIdleCopies();
     },
@@ -125,6 +129,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       const set = dataSetOf(start.replica.spec.name, start.replica.slot);
       return await backup.withLock(set, start.signal, async (signal) => {
         ctx.starting.add(set);
+        atRest.reclaim(set);
         try {
           return await prepareVolume(ctx, { ...start, signal });
         } finally {
@@ -138,6 +143,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       const task = replica && driver.peer.state().tasks.get(replica.taskId);
       if (replica && task) await ctx.lastStates.save(dataSetOf(task.spec.name, replica.slot));
     },
+    atRest,
     giveUpCopy: giveUpCopy.bind(null, ctx),
     keepMounted: (set: DataSetId, signal: AbortSignal): string => {
       const { phase, mountId } = ctx.mounter.mountOf(set) ?? {};

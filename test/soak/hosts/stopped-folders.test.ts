@@ -1,0 +1,132 @@
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { BUSYBOX_IMAGE, busyboxImage } from '#chaos/scenario/hosts/image.ts';
+import { until } from '#chaos/scenario/until.ts';
+import type { TaskView } from '#services/api/schemas.ts';
+import { OurCluster } from '#test/bench/ours.ts';
+import { ExampleApp } from '#test/fixtures/example-app.ts';
+import { createHostLab } from '#test/fixtures/host-lab.ts';
+import { lacks } from '#test/fixtures/prerequisites.ts';
+
+// Live folders on host 1 of services that do not run. Their data is on hosts 2 and 3. The tests of a project build on each other.
+
+const WAIT_MS = 60_000;
+
+describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest', { timeout: 180_000 }, () => {
+  const prefix = 'toidlef';
+  const lab = createHostLab({ hosts: 3, dir: join(tmpdir(), prefix), prefix, subnet: '10.238.0.0/24', docker: true });
+  const cluster = new OurCluster(lab, [1, 2, 3]);
+  const app = new ExampleApp(lab);
+  const sh = async (project: string, lines: string): Promise<string> =>
+    (await app.script(1, `mkdir -p ${project}; cd ${project}\n${lines}`, lab.homeInside)).trim();
+  const untilStatus = (pattern: RegExp) =>
+    until(`status matches ${pattern}`, WAIT_MS, async () => pattern.exec(await app.status(1)) ?? undefined, 1000);
+  const backupsOf = async (task: string): Promise<string[]> =>
+    (await sh('.', `task-org backup ls -q ${task}`)).split('\n');
+  const UP = 'task-org up -d --wait >/dev/null 2>&1';
+
+  /** Deploys a project whose volume is the live folder `directory`. */
+  async function deploy(project: string, directory: string, fields: object = {}): Promise<void> {
+    const deployment = { placement: { constraints: ['node.name!=node1'] } };
+    const service = { image: BUSYBOX_IMAGE, command: 'sleep 9999', stop_signal: 'SIGKILL', volumes: ['data:/data'] };
+    const file = { services: { app: { ...service, deploy: deployment, ...fields } }, volumes: { data: {} } };
+    await sh(
+      project,
+      `cat >compose.yaml <<'END'\n${JSON.stringify(file)}\nEND
+      ${UP}; task-org allow --stack ${project} $(realpath -m ${directory}); task-org volume mount ${project}-app:/data ${directory}`,
+    );
+  }
+
+  beforeAll(async () => {
+    await lab.up();
+    await Promise.all([...[1, 2, 3].map((host) => lab.loadImage(host, busyboxImage())), cluster.form()]);
+  }, 300_000);
+  afterAll(async () => {
+    cluster.close();
+    await lab.down();
+  });
+
+  describe('shop', () => {
+    beforeAll(() => deploy('shop', 'data'), 120_000);
+
+    it('is archived while its service is stopped, which costs no backup and does not delay the start', async () => {
+      await sh('shop', 'echo one >data/a; task-org compose stop');
+      expect(await sh('shop', 'tar cf - data | tar xOf - data/a')).toBe('one');
+      const before = await backupsOf('shop-app');
+      const reading = 'while [ ! -e done ]; do cat data/a; sleep 0.1; done >/dev/null 2>&1 &';
+      expect(await sh('shop', `${reading} task-org volume cp shop-app:/data/a copy; cat copy; task-org ps -a`)).toMatch(
+        /^one$.*stopped/ms,
+      );
+      expect(await backupsOf('shop-app')).toEqual(before);
+      await sh('shop', 'task-org compose start --wait; touch done');
+    });
+
+    it('is edited while its service is stopped, and a copy from the backup has the edit at once', async () => {
+      const lines = 'task-org compose stop; echo two >data/a; task-org volume cp shop-app:/data/a second; cat second';
+      expect(await sh('shop', lines)).toMatch(/\ntwo$/);
+    });
+
+    it('shows the data that a restore has chosen, and takes edits of it', async () => {
+      await sh('shop', 'task-org compose start --wait; task-org backup now shop-app; task-org compose stop');
+      const [chosen] = await backupsOf('shop-app');
+      await sh('shop', `echo wrong | tee data/a data/b; task-org restore shop-app --backup ${chosen} -y`);
+      expect(await sh('shop', 'ls data; cat data/a; echo three >data/c')).toBe('a\ntwo');
+      expect(await sh('shop', `${UP}; task-org exec app cat /data/a /data/c`)).toBe('two\nthree');
+    });
+
+    it('keeps an edit of a stack that is down, although the machine that took it loses power', async () => {
+      const { node }: TaskView = JSON.parse(await sh('.', 'task-org inspect shop-app --json'));
+      const host = node === 'node2' ? 2 : 3;
+      await sh('shop', 'task-org down; echo four >data/a');
+      await lab.kill(host);
+      expect(await until('it answers', WAIT_MS, () => sh('shop', 'cat data/a').catch(() => ''))).toBe('four');
+      expect(await sh('shop', 'task-org volume cp shop-app:/data/a fourth >/dev/null 2>&1; cat fourth')).toBe('four');
+      expect(await sh('shop', `${UP}; task-org exec app cat /data/a`)).toBe('four');
+      await cluster.restore(host);
+    });
+
+    it("comes back with the command that status names after down and an rm -r of the project's folder", async () => {
+      await sh('shop', 'task-org down; echo last >data/d; cp compose.yaml ..; cd ..; rm -rf shop || true');
+      const [, restore] = await untilStatus(/live folder .*\n {2}next: ([^;]*)/);
+      expect(await sh('shop', `${restore} -y >/dev/null 2>&1; cat data/a data/d`)).toBe('four\nlast');
+      expect(await sh('shop', `mv ../compose.yaml .; ${UP}; task-org exec app cat /data/d`)).toBe('last');
+    });
+
+    it('says so once its data is deleted', async () => {
+      await sh('.', 'task-org allow --stack shop $PWD/other; task-org volume mount shop-app:/data other');
+      await sh('.', 'task-org rm -y --volumes shop-app');
+      await expect
+        .poll(() => sh('.', 'task-org volume mounts'), { timeout: WAIT_MS })
+        .toMatch(/other.*has been deleted/);
+    });
+  });
+
+  describe('other projects', () => {
+    it('repairs the configuration of a service that keeps crashing', async () => {
+      const command = ['sh', '-c', 'test ! -e /data/typo && exec sleep 9999'];
+      await deploy('loop', '../srv/loop', { command, restart: 'always' });
+      await sh('loop', 'touch ../srv/loop/typo; task-org compose restart || true');
+      await expect.poll(() => sh('loop', 'task-org ps'), { timeout: WAIT_MS }).toMatch(/loop-app.*restarting/);
+      await until('the edit succeeds', WAIT_MS, () => sh('srv/loop', 'rm -f typo; echo ok').catch(() => ''));
+      await until('it runs', WAIT_MS, () => sh('loop', 'task-org exec app echo ok').catch(() => ''));
+    });
+
+    it('holds a backup when most of a folder outside the project is deleted, and not for ordinary deletions', async () => {
+      await sh('srv/loop', 'for i in 1 2 3 4 5 6; do echo $i >f$i; done; echo x >.f1.swp; rm .f1.swp');
+      await sh('srv', 'rm -rf loop || true');
+      const [, restore] = await untilStatus(/most files of the live folder .*\n {2}next: ([^;]*)/);
+      await sh('.', `${restore} -y`);
+      expect(await sh('loop', 'task-org exec app cat /data/f1 /data/f6')).toBe('1\n6');
+    });
+
+    it('is read-only without replication, also from a backup', async () => {
+      await deploy('plain', 'data', { 'x-task-org': { replication: 'none' } });
+      const { node }: TaskView = JSON.parse(await sh('.', 'task-org inspect plain-app --json'));
+      expect(await sh('plain', 'echo kept >data/a; task-org compose stop >/dev/null 2>&1; cat data/a')).toBe('kept');
+      await expect(sh('plain', 'echo lost >data/a')).rejects.toThrow('Read-only file system');
+      await lab.kill(node === 'node2' ? 2 : 3);
+      expect(await until('it answers', WAIT_MS, () => sh('plain', 'cat data/a').catch(() => ''))).toBe('kept');
+    });
+  });
+});
