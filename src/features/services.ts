@@ -205,7 +205,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createStrategyService(ctx),
     createOneOffService(ctx, projectVolumes.transfers),
     createPeerUpgradeService(ctx, blobs),
-    createAdoptService({ ...ctx, budget: backup.budget }, replication, blobs, images, projectVolumes, containerFiles),
+    createAdoptService(ctx, replication, blobs, images, containerFiles),
     createRebootService(ctx, {
       isSaved: backup.isSaved,
       copyImage: ({ image, on }, signal) => images.operations.bring(image, on, () => {}, signal),

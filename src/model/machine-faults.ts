@@ -24,6 +24,7 @@ export const ORIGINAL_FAULTS = {
   containers: 'original-containers',
   files: 'original-files',
   edits: 'bind-edits',
+  folders: 'original-folders',
 } as const;
 export const isAboutOriginals = ({ kind }: { readonly kind: string }): boolean =>
   Object.values<string>(ORIGINAL_FAULTS).includes(kind);

@@ -78,11 +78,11 @@ test.each(['disk-slow', 'peer-starved'])('%s is listed for `why`, and leaves the
 });
 
 test('each stack of a fault has an alert of its own, so that an open one hides no other', () => {
-  const { node } = seenWith({ ...DISK, kind: 'original-files', affects: [], stacks: ['house', 'site'] });
+  const { node } = seenWith({ ...DISK, kind: 'original-containers', affects: [], stacks: ['house', 'site'] });
   expect(faultAlerts(node())).toMatchObject(
     ['house', 'site'].map((stack) => ({
-      key: expect.stringContaining(`original-files/${stack}`),
-      message: expect.stringContaining(`adopt --changes ${stack}`),
+      key: expect.stringContaining(`original-containers/${stack}`),
+      message: expect.stringContaining(`${stack} runs under Docker again`),
     })),
   );
 });

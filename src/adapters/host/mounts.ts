@@ -4,6 +4,8 @@ import { hasErrno } from '#model/errors.ts';
 // Mount tables. Reading one touches no mounted file system.
 
 export const LIVE_FOLDER_TYPE = 'fuse.task-org-live';
+/** Marks the directory below the live folder of a bind. */
+export const NOTICE_FILE = 'task-org-not-mounted.txt';
 
 export interface MountEntry {
   readonly id: string;

@@ -5,7 +5,6 @@ import type { RemovalView } from '#services/api/schemas-trash.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
 import { note, print, printError, printWarnings } from '#terminal/output.ts';
-import { warnOfChanges } from '#terminal/unapplied-changes.ts';
 
 /** stop, start, restart, rm: each takes several tasks, goes on after an error, and says with its exit code. */
 export function changeCommands(program: Command): void {
@@ -18,11 +17,7 @@ export function changeCommands(program: Command): void {
     const command = program.command(`${verb} <task...>`).description(what);
     command.addHelpText('after', examples(`task-org ${verb} web`));
     clientAction(command, (client, tasks: string[]) =>
-      each(tasks, async (t) => {
-        const change = await client.json<ChangeView>('POST', `/v1/tasks/${encodeURIComponent(t)}/${verb}`);
-        if (verb !== 'stop') await warnOfChanges(client, { task: t });
-        return change;
-      }),
+      each(tasks, (t) => client.json<ChangeView>('POST', `/v1/tasks/${encodeURIComponent(t)}/${verb}`)),
     );
   }
   const rm = program

@@ -26,10 +26,6 @@ export const FillRequest = Type.Object({
 });
 export type FillRequest = Static<typeof FillRequest>;
 
-export const CopiedIn = Type.Array(Type.Object({ path: Type.String(), at: Type.Number() }), {
-  description: 'the files and directories that compose cp has since copied to their places in the cluster',
-});
-
 export const OriginalsList = Type.Object({
   items: Type.Array(
     Type.Object({
@@ -37,18 +33,10 @@ export const OriginalsList = Type.Object({
       path: Type.String(),
       dockerVolume: Type.Optional(Type.String()),
       copiedAt: Type.Number(),
-      sinceMs: Type.Number({ description: 'changes after this time are reported' }),
-      copiedIn: CopiedIn,
     }),
   ),
 });
 export type OriginalsList = Static<typeof OriginalsList>;
-
-export const ChangeList = Type.Object({
-  items: Type.Array(Type.Object({ path: Type.String(), at: Type.Number(), remedy: Type.String() })),
-  isComplete: Type.Boolean({ description: 'false if there may be more' }),
-});
-export type ChangeList = Static<typeof ChangeList>;
 
 export const SharedFolderList = Type.Object({
   items: Type.Array(

@@ -8,7 +8,7 @@ import { encodeCbor } from '#model/cbor.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { Transport } from '#ports/transport.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
-import { bytesOf, fields, flag, route, type Routes } from '#services/api/openapi.ts';
+import { bytesOf, fields, route, type Routes } from '#services/api/openapi.ts';
 import { FRAMES_TYPE, sendFrames, whileWaited } from '#services/api/streaming.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import { encodeError } from '#services/remote/stream-frames.ts';
@@ -19,30 +19,26 @@ import { StackParams as params } from '#features/applications/compose/schemas.ts
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import type { ContainerFilesService } from '#features/data/container-files/service.ts';
-import type { ProjectVolumeService } from '#features/data/project-volumes/service.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
 import { whyClientsMayHaveWritten } from './core/early-clients.ts';
 import { ejectRoutes } from './eject/routes.ts';
+import { ownClient } from './moves/context.ts';
 import { adoptedDir, movesDir } from './moves/directory.ts';
 import type { MoveWatcher } from './moves/watcher.ts';
-import { ChangeList, FillRequest, Holders, LocalPeer, METHODS, OriginalsList, SharedFolderList } from './schemas.ts';
+import { FillRequest, Holders, LocalPeer, METHODS, OriginalsList, SharedFolderList } from './schemas.ts';
 import { ORIGINAL_FAULTS } from '#model/machine-faults.ts';
-import { findTaskOrContainer } from '#services/api/find-task.ts';
-import type { BudgetContext } from '#services/background-checks.ts';
 import type { OriginalsWatch } from './originals/watch.ts';
 
 const CHECK_MS = 10_000;
-const Text = Type.String({ maxLength: 4096 });
 
 type WithDataRoot = (replica: DesiredReplica) => DesiredReplica;
 
 export function createAdoptService(
-  ctx: FeatureContext & BudgetContext,
+  ctx: FeatureContext,
   replication: ReplicationService,
   blobs: BlobService,
   images: ImageService,
-  { seedManifest }: ProjectVolumeService,
   files: Pick<ContainerFilesService, 'save'>,
 ): FeatureService {
   const addEjectRoutes = ejectRoutes(ctx, replication, blobs, images);
@@ -64,7 +60,13 @@ export function createAdoptService(
     if (![...adoptions.all(peer.state()).values()].some(isFromHere)) return undefined;
     originals ??= Promise.all([import('./originals/watch.ts'), import('./docker/inventory.ts')]).then(
       ([{ OriginalsWatch }, { listContainers }]) =>
-        new OriginalsWatch({ ...ctx, self: peer.self, state: () => peer.state(), listContainers, seedManifest }),
+        new OriginalsWatch({
+          ...ctx,
+          self: peer.self,
+          state: () => peer.state(),
+          listContainers,
+          makeLive: (request) => ownClient(ctx.dataDir).json('POST', '/v1/live-folders', request),
+        }),
     );
     return await originals;
   };
@@ -75,6 +77,11 @@ export function createAdoptService(
         kind: ORIGINAL_FAULTS.containers,
         ...timing,
         run: async () => (await watchOriginals())?.checkContainers() ?? 'healthy',
+      },
+      {
+        kind: ORIGINAL_FAULTS.folders,
+        ...timing,
+        run: async () => (await watchOriginals())?.checkFolders() ?? 'healthy',
       },
     ],
     routes: (app, api) => {
@@ -92,30 +99,6 @@ export function createAdoptService(
           return {
             items: sharedFolders(state).map((one) => ({ ...one, users: stacksUsing(state, one.name, peer.self) })),
           };
-        },
-      );
-      app.get(
-        '/moves/changes',
-        route('admin', "This machine's files that have changed, and which an adopted stack lacks", ChangeList, {
-          querystring: fields({
-            stack: Type.Optional(Type.String()),
-            task: Type.Optional(Type.String({ description: 'in place of its stack' })),
-            all: flag('examine every file, which may take minutes'),
-          }),
-        }),
-        async ({ query: { task, stack = '', all = false } }, reply) => {
-          const name = task === undefined ? stack : (findTaskOrContainer(peer, task).spec.stack ?? '');
-          return (await watchOriginals())?.changes(name, all, whileWaited(reply)) ?? { items: [], isComplete: true };
-        },
-      );
-      app.post(
-        '/moves/copies',
-        route('admin', 'Stop reporting a changed file, since it was copied into its adopted stack', Type.Object({}), {
-          body: fields({ stack: Text, path: Text, target: Text, at: Type.Number() }),
-        }),
-        async ({ body }) => {
-          await (await watchOriginals())?.noteCopy(body);
-          return {};
         },
       );
       app.get('/moves/peer', route('admin', 'This peer, for commands that run on its machine', LocalPeer, {}), () => {
@@ -165,10 +148,7 @@ export function createAdoptService(
     },
     onApiReady: async () => (existsSync(movesDir(ctx.dataDir)) ? await watch() : undefined),
     problems: () => watcher?.problems() ?? [],
-    stop: async () => {
-      (await originals)?.stop();
-      await (await loading)?.stop();
-    },
+    stop: async () => await (await loading)?.stop(),
   };
 }
 

@@ -15,7 +15,6 @@ import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/sc
 import { wholeSeconds } from '#terminal/time-options.ts';
 import type { FileOptions } from './cli/files.ts';
 import { isUnderWay, MAX_MIN_AGE_MS, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
-import { warnOfChanges } from '#terminal/unapplied-changes.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 
@@ -220,7 +219,6 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   if (!options.rollback && services.length === 0) printNotes(view);
   const [begun] = view.items;
   if (begun === undefined) return;
-  await warnOfChanges(client, { stack });
   await finish(client, stack, begun, options.rollback ? ['rolled-back'] : ['completed', 'unchanged'], options);
 }
 

@@ -16,7 +16,7 @@ export function liveFolderCommands(volume: Command): void {
       throw new TaskOrgError('invalid_input', `${source}: expected TASK:PATH with an absolute path, as in web:/data`);
     const directory = await folders.realDirectory(resolve(given));
     await folders.checkDirectory(client, directory, { task });
-    await folders.mountFolder(client, { task, path: posix.resolve(path), directory }, { newMode: 0o700 });
+    await folders.mountFolder(client, { task, path: posix.resolve(path), directory });
   });
 
   const list = listOptions(volume.command('mounts').description('list the live folders of this machine'));
@@ -27,7 +27,10 @@ export function liveFolderCommands(volume: Command): void {
       [
         { title: 'DIRECTORY', value: ({ directory }) => directory },
         { title: 'SOURCE', value: ({ task, path }) => `${task}:${path}` },
-        { title: 'STATE', value: ({ problem }) => (problem ? `not connected: ${problem}` : 'connected') },
+        {
+          title: 'STATE',
+          value: ({ problem, mode }) => (problem ? `not connected: ${problem}` : mode ? 'synchronized' : 'connected'),
+        },
       ],
       ({ directory }) => directory,
       options,

@@ -1,4 +1,3 @@
-import { hash } from 'node:crypto';
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
@@ -13,11 +12,6 @@ export const CONNECT_MS = 20_000;
 /** The files in the data directory: the list of this machine's folders, and the sockets of the mount process and of the agent. */
 export const FILES = { list: 'live-folders.json', control: 'live.sock', data: 'folders.sock' } as const;
 
-/** Marks the directory below the mount of a bind. */
-export const NOTICE_FILE = 'task-org-not-mounted.txt';
-/** The source in the mount table, by which a mount is recognized after a directory above it was moved. */
-export const mountSourceOf = (directory: string): string => `task-org:${hash('sha256', directory).slice(0, 16)}`;
-
 const Path = (description: string) =>
   Type.String({ pattern: '^/[^\\x00-\\x1f]*$', maxLength: HOST_ACCESS_LIMITS.pathLength, description });
 
@@ -27,6 +21,13 @@ export type Access = Static<typeof Access>;
 
 const TARGET = { task: Type.String({ maxLength: 256 }), path: Path('in the task') };
 export const DirectoryQuery = Closed({ directory: Path("on the peer's machine") });
+export const ListQuery = Closed({
+  quick: Type.Optional(Type.Boolean({ description: 'do not connect unused folders in order to learn their state' })),
+});
+export const UnmountQuery = Closed({
+  ...DirectoryQuery.properties,
+  inPlace: Type.Optional(Type.Boolean({ description: 'put the outdated original of a bind back at its path' })),
+});
 export const CheckQuery = Closed({
   ...DirectoryQuery.properties,
   stack: Type.Optional(Type.String({ maxLength: 63, description: 'the stack whose grants count' })),

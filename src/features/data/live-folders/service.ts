@@ -12,7 +12,17 @@ import { itemsOf } from '#services/api/schemas.ts';
 import type { FeatureService, Leftover } from '#services/feature-service.ts';
 import { isLocalRequest } from '#features/cluster/api-access/service.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { CheckQuery, DirectoryQuery, FILES, FolderView, isMount, METHOD_SERVE, MountRequest } from './model.ts';
+import {
+  CheckQuery,
+  DirectoryQuery,
+  FILES,
+  FolderView,
+  isMount,
+  ListQuery,
+  METHOD_SERVE,
+  MountRequest,
+  UnmountQuery,
+} from './model.ts';
 import type { GuardDeps } from './service/deletions.ts';
 import type { Folders } from './service/folders.ts';
 import { readFolders } from './service/list-file.ts';
@@ -23,13 +33,6 @@ const Unmounted = Type.Object({
   items: Type.Array(FolderView),
   keptIn: Type.Optional(Type.String({ description: 'where the outdated original of a bind is now' })),
 });
-
-export interface LiveFolderService extends FeatureService {
-  list(): Promise<FolderView[]>;
-  mount(request: MountRequest): Promise<void>;
-  /** Leaves the path as it was before it became live, with its outdated original. */
-  giveBack(directory: string): Promise<void>;
-}
 
 /** Only root may use the socket of a peer that runs as root. */
 function expectLocal(request: FastifyRequest): void {
@@ -59,16 +62,13 @@ async function checkFolders(folders: Folders): Promise<CheckResult> {
 }
 
 /** Shows directories of tasks' volumes at paths of this machine. See README.md. */
-export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps & GuardDeps): LiveFolderService {
+export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps & GuardDeps): FeatureService {
   let folders: Promise<Folders> | undefined;
   const started = Promise.withResolvers<ApiContext>();
   const open = (api: ApiContext): Promise<Folders> =>
     (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, sources)));
   const list = async () => ({ items: (await folders)?.list() ?? [] });
   return {
-    list: async () => (await list()).items,
-    mount: async (request) => await (await open(await started.promise)).mount(request),
-    giveBack: async (directory) => void (await (await folders)?.unmount(directory, true)),
     checks: [
       {
         kind: ORIGINAL_FAULTS.files,
@@ -85,11 +85,15 @@ export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps
     },
     routes: (app, api) => {
       const [answer, querystring] = [itemsOf(FolderView), DirectoryQuery];
-      app.get('/live-folders', route('viewer', "The live folders of this peer's machine", answer), async () => {
-        if (folders !== undefined)
-          await folders.then(() => import('./service/relay.ts')).then(({ checkRelays }) => checkRelays(ctx));
-        return await list();
-      });
+      app.get(
+        '/live-folders',
+        route('viewer', "The live folders of this peer's machine", answer, { querystring: ListQuery }),
+        async ({ query }) => {
+          if (folders !== undefined && !query.quick)
+            await folders.then(() => import('./service/relay.ts')).then(({ checkRelays }) => checkRelays(ctx));
+          return await list();
+        },
+      );
       app.get(
         '/live-folders/check',
         route('admin', 'Fail unless a directory may become a live folder', answer, { querystring: CheckQuery }),
@@ -107,9 +111,9 @@ export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps
       );
       app.delete(
         '/live-folders',
-        route('admin', 'Unmount a live folder', Unmounted, { querystring }),
+        route('admin', 'Unmount a live folder', Unmounted, { querystring: UnmountQuery }),
         async ({ query }) => {
-          const keptIn = await (await open(api)).unmount(query.directory);
+          const keptIn = await (await open(api)).unmount(query.directory, query.inPlace);
           return { ...(await list()), ...(keptIn && { keptIn }) };
         },
       );

@@ -1,3 +1,4 @@
+import { realpath } from 'node:fs/promises';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import type { OnProgress } from '#model/progress.ts';
@@ -7,7 +8,6 @@ import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
   baseSeed,
   type DeployedTask,
-  hasDigest,
   importSeed,
   MOUNTED,
   type MountPlan,
@@ -26,15 +26,12 @@ export { recordHomes } from './edits/client.ts';
 export { type EngineFindings, type FoundVolume, ignoreUnavailable, inspectEngine, locate } from './engine-findings.ts';
 export {
   askLocalEngine,
-  changesSince,
   checkImportable,
   expectUnused,
-  type FileChange,
   hasChangedSince,
-  isCopiedIn,
   isLiveFolder,
 } from './host-files.ts';
-export { bytesIn, isInManifest } from './manifest.ts';
+export { bytesIn } from './manifest.ts';
 export { copyMetadata } from './metadata.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';
@@ -47,11 +44,13 @@ export type PreparedMounts = MountPlan & { readonly manifests: ReadonlyMap<strin
 /** A live folder counts as missing, which leaves its mount alone. */
 const sourceOf = async (path: string) => ((await isLiveFolder(path)) ? undefined : await resolveSource(path));
 
+const noFiles = (): Manifest => new Map([['', { content: DIRECTORY, mode: 0o755 }]]);
+
 async function readBind(path: string, isWritten: boolean): Promise<{ digest: string; manifest: Manifest }> {
   try {
     const source = await (isWritten ? sourceOf : resolveSource)(path);
     const digest = (await isLiveFolder(path)) ? MOUNTED : '';
-    if (source === undefined) return { digest, manifest: new Map([['', { content: DIRECTORY, mode: 0o755 }]]) };
+    if (source === undefined) return { digest, manifest: noFiles() };
     const manifest = await readManifest(directoryTree(source), source);
     if (manifest.size === 0) throw new Error('it is neither a file nor a directory');
     return { digest: manifestDigest(manifest), manifest };
@@ -64,16 +63,15 @@ async function readBind(path: string, isWritten: boolean): Promise<{ digest: str
   }
 }
 
-/** Whether `up` would find nothing to deliver. */
-export const isSeedOf = async (seed: string, path: string): Promise<boolean> =>
-  hasDigest(seed, (await readBind(path, true)).digest);
-
 /**
  * Plans the mounts with the files as they are now. Needs no peer. Only the seeds of volumes that `reads` accepts are valid. `bindSources`
- * maps volumes to the paths that are read in place of their own.
+ * maps volumes to the paths that are read in place of their own. `livePaths` are the real paths that have the cluster's own files.
  */
 export async function prepareMounts(
-  project: MountProject & { readonly bindSources?: ReadonlyMap<string, string> | undefined },
+  project: MountProject & {
+    readonly bindSources?: ReadonlyMap<string, string> | undefined;
+    readonly livePaths?: ReadonlySet<string> | undefined;
+  },
   services: readonly ServiceMounts[],
   reads: (volume: string) => boolean = () => true,
 ): Promise<PreparedMounts> {
@@ -81,7 +79,8 @@ export async function prepareMounts(
   for (const { path, adoptedFrom, volume, isData } of planMounts(project, services).holdings) {
     const [own, source] = [path ?? adoptedFrom, project.bindSources?.get(volume) ?? path];
     if (own === undefined || source === undefined || digests.has(own) || !reads(volume)) continue;
-    const { digest, manifest } = await readBind(source, isData);
+    const isLive = isData && project.livePaths?.has(await realpath(source).catch(() => source));
+    const { digest, manifest } = isLive ? { digest: MOUNTED, manifest: noFiles() } : await readBind(source, isData);
     digests.set(own, digest);
     manifests.set(source, manifest);
   }
@@ -111,11 +110,10 @@ export async function deliverMounts(
   const sources = new Map(holdings.flatMap(({ seed, path }) => (seed && path ? [[seed, path]] : [])));
   const volumes = movesVolumes ? storedVolumes(holdings) : [];
   const missing = await client.json<Missing>('POST', projectRoute(project), { seeds: [...sources.keys()], volumes });
-  for (const [seed, path] of sources)
-    if (missing.seeds.includes(seed)) {
-      const isQuiet = await isLiveFolder(path);
-      await uploadSeed(client, seed, path, manifests?.get(path), (text) => isQuiet || progress(`${path}: ${text}`));
-    }
+  for (const [seed, path] of [...sources].filter(([one]) => missing.seeds.includes(one)))
+    if (holdings.some((one) => one.seed === seed && one.isMounted))
+      await uploadAll(client, `seeds/${seed}`, new Map([[SEED_CONTENT, undefined]]), () => {});
+    else await uploadSeed(client, seed, path, manifests?.get(path), (text) => progress(`${path}: ${text}`));
 }
 
 /** Leaves out the contents that the bind's last upload has. */

@@ -117,6 +117,8 @@ interface Store {
   /** The folder that `adopt` copied into the volume's `content`. */
   readonly adoptedFrom?: string;
   readonly isLive?: boolean;
+  /** Its path shows the volume's own files on this machine, so it has none to upload. */
+  readonly isMounted?: boolean;
 }
 
 interface Use {
@@ -262,12 +264,19 @@ function usesOf(
       const relative = isAbsolute ? path : posix.relative(project.directory, path);
       const volume = bindVolume(project.name, relative);
       const isLive = binds.some((bind) => bind.source === path && bind.isLive);
-      const present = digests.get(path) === MOUNTED ? deployedSeed(project.deployed ?? [], volume) : undefined;
+      const isMounted = digests.get(path) === MOUNTED;
+      const present = isMounted ? deployedSeed(project.deployed ?? [], volume) : undefined;
       const suffix = isLive ? LIVE_SUFFIX : '';
       const seed = present?.endsWith(suffix)
         ? present
         : seedName(project.name, relative, digests.get(path) ?? '', suffix);
-      const store = { volume, path, seed: project.seeds?.get(volume) ?? seed, ...(isLive && { isLive }) };
+      const store = {
+        volume,
+        path,
+        seed: project.seeds?.get(volume) ?? seed,
+        ...(isLive && { isLive }),
+        ...(isMounted && { isMounted }),
+      };
       return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
     }),
   );

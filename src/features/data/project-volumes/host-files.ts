@@ -1,14 +1,15 @@
-import { lstat, opendir, readdir, realpath, stat } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { lstat, readdir, realpath } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type Docker from 'dockerode';
-import { liveMounts, readMounts } from '#adapters/host/mounts.ts';
+import { liveMounts, NOTICE_FILE } from '#adapters/host/mounts.ts';
 import { homeDataDir, installedService } from '#client/local-peer.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import { quoteWord } from '#model/shell-words.ts';
-import { mayHang, mayHangAt, resolveLocalLinks } from '#features/applications/host-access/client.ts';
+import { resolveLocalLinks } from '#features/applications/host-access/client.ts';
 import { bytesIn, directoryTree, readManifest } from './manifest.ts';
 
 // Checks of this machine's files before and while they are copied into the cluster.
@@ -54,9 +55,11 @@ export async function inodeOf(path: string): Promise<string | undefined> {
   return found && `${found.dev}-${found.ino}-${found.birthtimeMs}`;
 }
 
+/** Also true while the folder is not mounted. */
 export async function isLiveFolder(path: string): Promise<boolean> {
   const mounts = liveMounts();
-  return mounts.length > 0 && mounts.includes(await realpath(path).catch(() => path));
+  const isMounted = mounts.length > 0 && mounts.includes(await realpath(path).catch(() => path));
+  return isMounted || existsSync(join(path, NOTICE_FILE));
 }
 
 /** Throws unless every file can be read, and a copy of `path` would serve each of the binds `sources` in it. Returns their size. */
@@ -172,57 +175,4 @@ export async function hasChangedSince(path: Buffer, sinceMs: number): Promise<bo
   for (const name of found.isDirectory() ? await readdir(path, 'buffer') : [])
     if (await hasChangedSince(Buffer.concat([path, Buffer.from('/'), name]), sinceMs)) return true;
   return false;
-}
-
-export interface FileChange {
-  readonly path: string;
-  readonly at: number;
-  /** `directory`: a new one, for each file in it. `entries`: one was removed from this directory, or the directory was moved here. */
-  readonly kind: 'file' | 'directory' | 'entries';
-}
-
-/** Whether one of these copies of a file or directory includes the change. A copy deletes nothing. */
-export const isCopiedIn = (change: FileChange, copies: readonly { path: string; at: number }[]): boolean =>
-  change.kind !== 'entries' && copies.some(({ path, at }) => isWithin(change.path, path) && at >= change.at);
-
-/**
- * What has changed at or below `root` after that time, from the top down. It skips Git's files, and mounts that may hang, such as live
- * folders. It ends once `walk.examined` has reached `walk.limit`.
- */
-export async function* changesSince(
-  root: string,
-  sinceMs: number,
-  walk: { examined: number; readonly limit: number; readonly signal?: AbortSignal },
-): AsyncGenerator<FileChange> {
-  const mounts = readMounts();
-  const skipped = mounts.flatMap((mount) => (mayHang(mount) && mayHangAt(mount.point, mounts) ? mount.point : []));
-  const top = mayHangAt(root, mounts) ? undefined : await stat(root).catch(() => undefined);
-  if (top?.isDirectory() === false && top.ctimeMs > sinceMs) yield { path: root, at: top.ctimeMs, kind: 'file' };
-  // An eject that is undone renames the top directory, which is no change of its files.
-  const directories: { path: string; at: number; newTop?: string | undefined }[] = top?.isDirectory()
-    ? [{ path: root, at: top.mtimeMs }]
-    : [];
-  const before = walk.examined;
-  for (const directory of directories) {
-    const { newTop } = directory;
-    const change = (path: string, at: number, kind: FileChange['kind']): FileChange =>
-      newTop ? { path: newTop, at, kind: 'directory' } : { path, at, kind };
-    let isExplained = directory.at <= sinceMs;
-    for await (const { name } of await opendir(directory.path).catch(() => [])) {
-      if (++walk.examined > walk.limit || walk.signal?.aborted) return;
-      const path = join(directory.path, name);
-      const found = skipped.includes(path) ? undefined : await lstat(path).catch(() => undefined);
-      isExplained ||= (found?.ctimeMs ?? 0) > sinceMs;
-      if (found === undefined || name.startsWith('.git')) continue;
-      if (found.isDirectory())
-        directories.push({
-          path,
-          at: found.ctimeMs,
-          newTop: newTop ?? (found.birthtimeMs > sinceMs ? path : undefined),
-        });
-      else if (found.ctimeMs > sinceMs) yield change(path, found.ctimeMs, 'file');
-    }
-    // A folder that was emptied, or made anew, has nothing that could be missed.
-    if (!isExplained && walk.examined > before) yield change(directory.path, directory.at, 'entries');
-  }
 }

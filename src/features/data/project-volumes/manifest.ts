@@ -82,14 +82,6 @@ export async function* walk(tree: Tree, path: string, hashed: boolean): AsyncGen
     for (const name of await tree.names(path)) yield* walk(tree, join(path, name), hashed);
 }
 
-/** Whether the manifest has the same content as the directory `root`, for `path` and all below it. It reads no file that the manifest lacks. */
-export async function isInManifest(manifest: Manifest, root: string, path: string): Promise<boolean> {
-  const tree = directoryTree(root, undefined, (name) => (manifest.has(name) ? undefined : 'file:'));
-  for await (const [name, { content }] of walk(tree, path, true))
-    if (manifest.get(name)?.content !== content) return false;
-  return true;
-}
-
 /** Throws if the manifest gets too large. `name`: of the tree, for the error. */
 export function addEntry(manifest: Manifest, path: string, entry: Entry, name: string): void {
   if (manifest.set(path, entry).size > MAX_ENTRIES)

@@ -15,7 +15,6 @@ import { answerDockerVolumes, findDockerVolumes, METHOD_DOCKER_VOLUMES } from '.
 import { createEditService, type EditService } from './edits/service.ts';
 import { answerDeleteVolumes, deleteLocalVolumes, type LocalVolume, METHOD_DELETE_VOLUMES } from './local-volumes.ts';
 import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
-import { seedManifest } from './seed-files.ts';
 import { seedVolumes } from './seeding.ts';
 import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts, stageSelection } from './stored-volumes.ts';
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
@@ -54,7 +53,6 @@ export interface ProjectVolumeService extends FeatureService {
   readonly transfers: VolumeTransfers;
   readonly edits: EditService;
   readonly replaceParts: WithoutContext<typeof replaceParts>;
-  readonly seedManifest: WithoutContext<typeof seedManifest>;
 }
 
 export function createProjectVolumeService(
@@ -108,7 +106,6 @@ export function createProjectVolumeService(
       build: buildTransfer.bind(null, ctx),
     },
     replaceParts: replaceParts.bind(null, ctx),
-    seedManifest: seedManifest.bind(null, ctx),
     routes: (app, api) => {
       projectRoutes(app, ctx, api);
       uploadRoutes(app, ctx);

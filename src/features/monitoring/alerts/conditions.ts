@@ -37,11 +37,10 @@ export const faultAlerts = ({ name, faults = [] }: Pick<NodeView, 'name' | 'faul
   faults.flatMap(({ kind, cause, remedy, stacks }) => {
     const raise = (text: string, id: string): Alert =>
       alert('machine.fault', name, `machine ${name}: ${text}`, `${name}/${id}`);
-    const about = (stack: string): string =>
-      kind === ORIGINAL_FAULTS.files
-        ? `files that ${stack} no longer sees have changed; on that machine: sudo task-org adopt --changes ${stack}`
-        : `${stack} runs under Docker again, on old data; ${remedy}`;
-    return stacks?.map((stack) => raise(about(stack), `${kind}/${stack}`)) ?? raise(`${cause}; ${remedy}`, kind);
+    const about = (stack: string): string => `${stack} runs under Docker again, on old data; ${remedy}`;
+    return kind === ORIGINAL_FAULTS.containers && stacks !== undefined
+      ? stacks.map((stack) => raise(about(stack), `${kind}/${stack}`))
+      : raise(`${cause}; ${remedy}`, kind);
   });
 
 function describeFailure({ cause, health, exitCode }: SlotView): string {

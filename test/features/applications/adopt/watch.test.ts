@@ -5,14 +5,11 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { adoptions } from '#core/state/adoptions.ts';
 import { readOriginals, writeOriginals } from '#features/applications/adopt/originals/record.ts';
-import { ReadingBudget } from '#core/backup/reading-budget.ts';
 import { OriginalsWatch } from '#features/applications/adopt/originals/watch.ts';
 import { prepareMounts } from '#features/data/project-volumes/client.ts';
-import { baseSeed } from '#features/data/project-volumes/document.ts';
-import { directoryTree, readManifest } from '#features/data/project-volumes/manifest.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { composeLabels } from '#test/fixtures/docker-project.ts';
 
-const NEVER = new AbortController().signal;
 /** Longer than a tick of the file system's clock. */
 const tick = () => delay(25);
 
@@ -28,7 +25,9 @@ async function adopted() {
     { name: 'db', taskName: 'shop-db', replicas: 1, mounts },
   ]);
   const volumes = [{ name: 'v', path: '/data', subPath: 'content' }, ...(fields.get('db')?.volumes ?? [])];
-  const tasks = new Map([['t', { spec: { name: 'shop-db', stack: 'shop', service: 'db', volumes } }]]);
+  const tasks = new Map([
+    ['t', { spec: { name: 'shop-db', stack: 'shop', service: 'db', replicas: 1, backup: {}, volumes } }],
+  ]);
   const container = (name: string, service: string, State: string) => ({
     Names: [`/${name}`],
     State,
@@ -43,37 +42,18 @@ async function adopted() {
   const spy = vi.spyOn(adoptions, 'all').mockReturnValue(new Map([['shop', record]]) as never);
   onTestFinished(() => spy.mockRestore());
   const cluster = { version: 12 };
-  let laterMs = 0;
+  const makeLive = vi.fn(async () => {});
+  const state = () => ({ cluster, tasks });
   const watch = new OriginalsWatch({
-    ...{
-      dataDir: dir,
-      self: 'n1',
-      budget: new ReadingBudget(),
-      state: () => ({ cluster, tasks, dataSets: new Map() }),
-      listContainers: async () => containers,
-      seedManifest: () => readManifest(directoryTree(join(dir, 'in-git')), 'seed'),
-    },
-    clock: { mono: () => laterMs, wall: () => Date.now() + laterMs },
+    dataDir: dir,
+    self: 'n1',
+    state,
+    listContainers: async () => containers,
+    makeLive,
   } as never);
-  const after = (ms: number) => {
-    laterMs += ms;
-    return watch.checkFolders();
-  };
-  expect([await watch.checkContainers(), await after(0)]).toEqual(['healthy', 'healthy']);
-  const changes = async () => (await watch.changes('shop', true, NEVER)).items;
-  return { dir, tasks, cluster, write, containers, record, watch, after, changes };
+  expect(await watch.checkContainers()).toBe('healthy');
+  return { dir, tasks, cluster, write, containers, record, watch, makeLive };
 }
-
-it('does not report the edits of an adopted folder that git has delivered', async () => {
-  const { dir, tasks, write, after, changes } = await adopted();
-  for (const name of ['data/added', 'in-git/added', 'in-git/deep']) fs.mkdirSync(join(dir, name), { recursive: true });
-  for (const name of ['data/deep/a', 'data/added/b', 'in-git/deep/a', 'in-git/added/b']) write(name);
-  expect(await after(0)).toMatchObject({ stacks: ['shop'] });
-  Object.assign(tasks.get('t')?.spec.volumes[0] ?? {}, { seed: baseSeed('shop', 'v') });
-  expect(await after(0)).toBe('healthy');
-  write('data/deep/a', 'not pushed');
-  expect(await changes()).toMatchObject([{ path: join(dir, 'data/deep/a'), remedy: expect.stringContaining(' cp ') }]);
-});
 
 it('reports an old container that runs, until the stack is ejected', async () => {
   const { cluster, containers, record, watch } = await adopted();
@@ -88,8 +68,8 @@ it('reports an old container that runs, until the stack is ejected', async () =>
   expect(await watch.checkContainers()).toBe('healthy');
 });
 
-it('reports an old container and a new file also after an eject on another machine', async () => {
-  const { dir, containers, record, watch, tasks, write, after, changes } = await adopted();
+it('reports an old container also after an eject on another machine', async () => {
+  const { dir, containers, record, watch, tasks, makeLive } = await adopted();
   await writeOriginals(dir, 'shop', {
     version: 1,
     attempt: 'a',
@@ -104,77 +84,41 @@ it('reports an old container and a new file also after an eject on another machi
     remedy: expect.stringMatching(/docker stop shop-db-1$/),
     stacks: ['shop'],
   });
-  write('data/b');
-  expect(await after(0)).toMatchObject({ stacks: ['shop'] });
-  expect(await changes()).toMatchObject([{ remedy: expect.stringContaining('ejected on another machine') }]);
+  await watch.checkFolders();
+  expect(makeLive).not.toHaveBeenCalled();
   expect(await watch.list()).toEqual([]);
 });
 
-it('reports an old file that is moved in at once, also without containers, until it has been seen', async () => {
-  const { dir, containers, after, changes, watch } = await adopted();
-  containers.length = 0;
-  fs.renameSync(join(dir, 'scan'), join(dir, 'data/my scan'));
-  expect(await after(0)).toMatchObject({ cause: expect.stringContaining('data/my scan changed') });
-  expect(await changes()).toMatchObject([
-    { remedy: expect.stringContaining(`cp '${dir}/data/my scan' 'db:/data/my scan'`) },
-  ]);
-  expect(await watch.list()).toMatchObject([{ stack: 'shop', path: join(dir, 'data') }]);
-  await tick();
-  const originals = (await readOriginals(dir, 'shop', 'a')) ?? expect.unreachable();
-  await writeOriginals(dir, 'shop', { ...originals, seenAt: Date.now() });
-  expect(await after(0)).toBe('healthy');
+it('reports a container outside the project that uses one of its old volumes', async () => {
+  const { dir, containers, watch } = await adopted();
+  const paths = [{ path: join(dir, 'data'), volume: 'v', dockerVolume: 'shop_data' }];
+  await writeOriginals(dir, 'shop', { version: 1, attempt: 'a', containers: [], paths });
+  Object.assign(containers[1] ?? {}, { Mounts: [{ Name: 'shop_data' }] });
+  expect(await watch.checkContainers()).toMatchObject({ remedy: expect.stringMatching(/docker stop orphan$/) });
 });
 
-it('gives one command for a new directory, whose parent the service has', async () => {
-  const { dir, write, changes } = await adopted();
-  fs.mkdirSync(join(dir, 'data/new/er'), { recursive: true });
-  for (const name of ['data/new/a', 'data/new/er/b']) write(name);
-  expect(await changes()).toMatchObject([{ remedy: expect.stringContaining(`cp ${dir}/data/new/. db:/data/new`) }]);
-});
-
-it('does not report a file that was copied to its place, until it changes again', async () => {
-  const { dir, write, watch, after } = await adopted();
-  write('data/b');
-  await tick();
-  const copy = { stack: 'shop', path: join(dir, 'data/b'), at: Date.now() };
-  await watch.noteCopy({ ...copy, target: 'db:/tmp/b' });
-  expect(await after(0)).toMatchObject({ cause: expect.stringContaining('data/b changed') });
-  await watch.noteCopy({ ...copy, target: 'db:/data/b' });
-  expect(await after(0)).toBe('healthy');
-  await tick();
-  write('data/b');
-  expect(await after(1000)).toMatchObject({ cause: expect.stringContaining('data/b changed') });
-});
-
-it('gives no command that copies the files of a database', async () => {
-  const { dir, write, changes } = await adopted();
-  for (const name of ['app.db-wal', 'app.yaml', 'deep/PG_VERSION', 'deep/a', 'deep/pg_hba.conf']) write(`data/${name}`);
-  const found = await changes();
-  expect(found).toHaveLength(5);
-  expect(found.flatMap(({ path, remedy }) => (remedy.includes(' cp ') ? path.slice(dir.length) : []))).toEqual([
-    '/data/app.yaml',
-    '/data/deep/pg_hba.conf',
+it('makes the folder of an earlier adoption live once, as of the time of its copy', async () => {
+  const { dir, watch, record, makeLive } = await adopted();
+  expect(await watch.checkFolders()).toBe('healthy');
+  expect(await watch.checkFolders()).toBe('healthy');
+  expect(makeLive.mock.calls).toMatchObject([
+    [{ directory: join(dir, 'data'), stack: 'shop', volume: 'v', subPath: 'content', copiedAt: record.at }],
   ]);
 });
 
-it('reports a deletion further down when the next walk is due', async () => {
-  const { dir, after } = await adopted();
-  fs.rmSync(join(dir, 'data/deep/a'));
-  expect(await after(0)).toBe('healthy');
-  expect(await after(1000)).toMatchObject({ cause: expect.stringContaining('data/deep changed') });
-  fs.rmdirSync(join(dir, 'data/deep'));
-  expect(await after(1000)).toBe('healthy');
+it('gives an old container that runs no present files', async () => {
+  const { containers, watch, makeLive } = await adopted();
+  Object.assign(containers[0] ?? {}, { State: 'running' });
+  await watch.checkFolders();
+  expect(makeLive).not.toHaveBeenCalled();
 });
 
-it('reports an edit of a copied file after a minute, but not one that changes nothing', async () => {
-  const { write, after, changes } = await adopted();
-  write('conf/a');
-  expect(await after(1000)).toBe('healthy');
-  expect(await changes()).toMatchObject([{ remedy: expect.stringContaining('task-org up') }]);
-  expect(await after(60_000)).toMatchObject({ cause: expect.stringContaining('conf/a changed') });
-  await tick();
-  write('conf/a', 'old');
-  expect(await after(60_000)).toBe('healthy');
+it('reports a folder that cannot become live, and tries again', async () => {
+  const { watch, makeLive } = await adopted();
+  makeLive.mockRejectedValueOnce(new TaskOrgError('refused', 'it overlaps a disk'));
+  expect(await watch.checkFolders()).toMatchObject({ cause: expect.stringContaining('it overlaps a disk') });
+  expect(await watch.checkFolders()).toBe('healthy');
+  expect(makeLive).toHaveBeenCalledTimes(2);
 });
 
 it.each(['', '{', 'null', '{"version":2}'])('takes the damaged record %j for none', async (text) => {

@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { describeNotices } from '#features/applications/compose/cli/up-notices.ts';
 import { withChoices } from '#features/applications/compose/translate/adoption.ts';
 import { liveBinds, pathsToImport } from '#features/applications/compose/translate/mount-kinds.ts';
 import { serviceMounts, translateProject } from '#features/applications/compose/translate/stack.ts';
@@ -46,14 +45,5 @@ describe('a bind of the kind live', () => {
     const deployed = [{ name: `${loaded.name}-app`, service: 'app', volumes: first.fields.get('app')?.volumes ?? [] }];
     expect(plan(MOUNTED, { deployed }).fields).toEqual(first.fields);
     expect(plan('edited', { deployed }).fields).not.toEqual(first.fields);
-  });
-
-  it('is suggested by up for writable folders that lack it', () => {
-    const notices = (loaded: ReturnType<typeof project>) =>
-      describeNotices(loaded, translateProject(loaded), [`${loaded.name}-app`]);
-    expect(notices(project(['./in:/in', './out:/out', './conf:/conf:ro'], {})).join()).toContain(
-      'x-task-org: {mounts: {/in: live, /out: live}}',
-    );
-    expect(notices(project(['./in:/in']))).toEqual([]);
   });
 });

@@ -64,17 +64,10 @@ export function adoptCommand(program: Command): void {
         MOVING,
       ),
     )
-    .addOption(
-      new Option(
-        '--changes',
-        'instead, list the files that have changed here since, and which the services lack',
-      ).conflicts([...MOVING, 'removeOriginals']),
-    )
     .option('-y, --yes', 'do not ask')
     .addOption(formatOption('table, or json (one object for each project)'))
     .addHelpText('after', examples('sudo task-org adopt', 'sudo task-org adopt --all --dry-run'));
   clientAction(command, async (client, project: string | undefined, flags: AdoptFlags) => {
-    if (flags.changes) return (await import('./changes.ts')).reviewChanges(client, project, flags);
     if (flags.removeOriginals) return (await import('./remove-originals.ts')).removeOriginals(client, project, flags);
     return (await import('./adopt.ts')).adopt(client, project, flags);
   });

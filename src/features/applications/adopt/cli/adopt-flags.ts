@@ -17,7 +17,6 @@ export interface AdoptFlags {
   /** The timeout is in seconds. */
   readonly waitTimeout?: number;
   readonly removeOriginals?: boolean;
-  readonly changes?: boolean;
   readonly yes?: boolean;
   readonly format: string;
 }

@@ -9,7 +9,7 @@ import { note } from '#terminal/output.ts';
 import { retryRequest } from '#terminal/retry-request.ts';
 import { Journal } from '../moves/journal.ts';
 import { type SettleContext, settle } from '../moves/settle.ts';
-import type { ChangeList, LocalPeer } from '../schemas.ts';
+import type { LocalPeer } from '../schemas.ts';
 
 // What `adopt` and `eject` both need before they change anything.
 
@@ -19,9 +19,6 @@ const UNAVAILABLE_MS = 60_000;
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
 export const say = (text: string): void => note(escapeLine(text));
-
-export const listChanges = (client: ApiClient, stack: string): Promise<ChangeList> =>
-  client.get(`/v1/moves/changes?stack=${encodeURIComponent(stack)}&all=true`);
 
 /** Throws unless the command runs as root on its peer's machine, and every machine's release supports moves. */
 export async function requireLocalPeer(client: ApiClient, verb: 'adopt' | 'eject'): Promise<LocalPeer> {

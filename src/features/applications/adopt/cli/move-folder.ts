@@ -2,7 +2,6 @@ import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
 import type { AdoptionChoices } from '#core/state/adoptions.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
-import { allowStack } from '#features/applications/host-access/client.ts';
 import { checkDirectory } from '#features/data/live-folders/client.ts';
 import { expectUnused } from '#features/data/project-volumes/client.ts';
 import { retireContainers } from '../docker/containers.ts';
@@ -33,8 +32,7 @@ async function begin(client: ApiClient, peer: LocalPeer, folder: SharedFolder, a
     sharedFolder: { path, ...(dockerVolume !== undefined && { dockerVolume }) },
     holders: [{ task: name, sizeBytes: size?.bytes ?? 0 }],
   };
-  await allowStack(client, name, [path], 'here');
-  await checkDirectory(client, path, { stack: name });
+  await checkDirectory(client, path, { stack: name, isBind: true });
   const deployment = { tasks: [document], source: path };
   await client.json('PUT', `/v1/stacks/${name}/adoption`, { attempt, choices, deployment });
   const copies = [{ task: name, volume: name, source: path, ...(size && { size }) }];

@@ -46,19 +46,20 @@ export async function moveIn(
     await begin(client, plan, attempt);
     const data = await copyAhead(client, peer, plan, signal);
     await provideImages(client, plan);
-    const mountLive = await planLiveBinds(client, plan.prepared, { since: Date.now(), isAdopting: true });
+    const live = await planLiveBinds(client, plan.prepared, { isAdopting: true });
     const waves = await containersInOrder(plan);
     signal.throwIfAborted();
     const move = describeMove(plan, attempt, waves.flat(), flags);
     await journal.write(move);
-    return { data, waves, move, mountLive };
+    return { data, waves, move, live };
   };
-  const { data, waves, move, mountLive } = await ahead().catch((cause: unknown) => {
+  const { data, waves, move, live } = await ahead().catch((cause: unknown) => {
     throw underDocker(plan, signal.aborted ? signal.reason : cause, 'is still under Docker');
   });
   const stoppedAt = performance.now();
   let step = move.step;
   let failure: unknown;
+  let copiedAt = 0;
   try {
     say("stopping Docker's containers");
     await retireContainers(waves.toReversed(), async (id) => {
@@ -68,7 +69,7 @@ export async function moveIn(
       )?.spec;
       if (spec?.preStop !== undefined) await runPreStop(id, spec, signal);
     });
-    await recordOriginals(peer.dataDir, plan, attempt);
+    copiedAt = await recordOriginals(peer.dataDir, plan, attempt);
     const prepared = await lastCopy(client, plan, data);
     signal.throwIfAborted();
     await journal.write({ ...move, step: 'asked' });
@@ -92,10 +93,10 @@ export async function moveIn(
     },
   );
   await reportOutcome(client, plan, result, failure);
-  await mountLive();
   const downtimeMs = move.containers.some(({ wasRunning }) => wasRunning)
     ? Math.round(performance.now() - stoppedAt)
     : 0;
+  await live.afterDeployment([], copiedAt);
   await saveOwnFiles(peer, plan, signal);
   return { downtimeMs };
 }
@@ -124,8 +125,6 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
     await writeFile(generated.path, generated.text, { mode: 0o600, flag: 'wx', flush: true });
   }
   printWarnings(await allowStack(client, name, plan.allow.missing, 'everywhere'));
-  const live = plan.fates.flatMap(({ bind }) => (bind.chosen === 'live' ? bind.realPath : []));
-  printWarnings(await allowStack(client, name, live, 'here'));
   await pullOrBuild(
     client,
     prepared.project,

@@ -9,6 +9,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { print, printWarnings } from '#terminal/output.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
+import { mountedHere, removeOriginal } from '#features/data/live-folders/client.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
@@ -39,7 +40,10 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
   await withJournal(client, peer, name, async (_, interrupted) => {
     const adoption = await fetchAdoption(client, name);
     const stack = await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound);
-    if (adoption?.phase !== 'adopted' || adoption.node !== peer.id || stack === undefined)
+    const isAdopted = adoption?.phase === 'adopted' && adoption.node === peer.id;
+    const live = (await mountedHere(client)).filter((folder) => folder.stack === name);
+    const hidden = live.flatMap(({ directory, hasOriginal }) => (hasOriginal ? directory : []));
+    if ((!isAdopted && hidden.length === 0) || stack === undefined)
       throw new TaskOrgError('refused', `the cluster has no stack ${name} that was adopted from this machine`, {
         hint: 'task-org compose ls',
       });
@@ -59,7 +63,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
         hint: `task-org backup ls ${held.name}`,
       });
     const project = loadProject({ ...found.options, profiles: ['*'] });
-    const own = all.filter(({ Id }) =>
+    const own = (isAdopted ? all : []).filter(({ Id }) =>
       found.containers.some(
         ({ service, container }) => container.Id === Id && stack.tasks.some((task) => task.service === service),
       ),
@@ -71,7 +75,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       });
     const others = all.filter((info) => !own.includes(info));
     const mayDelete = async (original: OriginalsList['items'][number]): Promise<boolean> => {
-      if (!existsSync(original.path)) return false;
+      if (live.some(({ directory }) => directory === original.path) || !existsSync(original.path)) return false;
       const strangers = (await listContainers()).filter(({ Id }) => !own.some((info) => info.Id === Id));
       const users = await findOtherUsers(client, project, strangers);
       const reason = await reasonToKeep(original, users, await findOwnUses(project));
@@ -83,6 +87,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       if (original.stack === name && (await mayDelete(original))) data.push(original);
     const items = [
       ...own.map((info) => ({ kind: 'container', name: nameOf(info) })),
+      ...hidden.map((directory) => ({ kind: 'folder', name: directory })),
       ...data.map(({ path, dockerVolume }) => ({
         kind: dockerVolume ? 'volume' : 'folder',
         name: dockerVolume ?? path,
@@ -110,6 +115,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     interrupted.throwIfAborted();
     for (const info of own) await keepOwnFiles(info, project.directory, say);
     for (const { Id } of own) await engine().getContainer(Id).remove();
+    for (const directory of hidden) await removeOriginal(client, directory);
     let isAllDeleted = true;
     for (const original of data) {
       const { path, dockerVolume } = original;

@@ -4,15 +4,13 @@ import type { ApiClient } from '#client/api-client.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { type DataSetId, partsOfDataSet } from '#model/backups.ts';
 import { type ErrorCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
-import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { bytes, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
-import { mountedHere, mountFolder, unmountFolder } from '#features/data/live-folders/client.ts';
-import { listChanges, requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
+import { requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
 import { nameOf } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { withHint } from '../plan/find-project.ts';
@@ -24,6 +22,7 @@ import type { LocalPeer } from '../schemas.ts';
 import { type KnownFolder, planFolderEject, planSharedFolders } from './shared-folders.ts';
 import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
+import { foldersOf, isOnTopOfDisk, releaseFolders } from './live-folders.ts';
 import { findCompose } from './docker-project.ts';
 import { type EjectPlan, planEject } from './plan.ts';
 import type { EjectLine, EjectMove } from './schemas.ts';
@@ -105,6 +104,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     for (const move of moves) await move(interrupted);
     await shared.mountMissing();
     const services = [...project.services.keys()];
+    const folders = await foldersOf(client, name);
     const move: EjectMove = {
       kind: 'eject',
       step: 'copying',
@@ -115,13 +115,13 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       givenUp: plan.givenUp,
       start: flags.start,
       compose,
+      folders,
     };
-    const result = await withoutLiveFolders(client, name, async () => {
-      const images = plan.images.map(({ task, image }) => ({ task, image }));
-      await follow(client, `/v1/stacks/${name}/ejection/images`, { images }, interrupted);
-      return await carryOut(ctx, move, interrupted, () =>
-        createProject(ctx, project, plan, move, flags.envFile, interrupted),
-      );
+    const images = plan.images.map(({ task, image }) => ({ task, image }));
+    await follow(client, `/v1/stacks/${name}/ejection/images`, { images }, interrupted);
+    const result = await carryOut(ctx, move, interrupted, async () => {
+      await releaseFolders(client, folders.filter(isOnTopOfDisk));
+      await createProject(ctx, project, plan, move, flags.envFile, interrupted);
     });
     if (isJson) print(JSON.stringify({ ...summary, ...result }));
     else for (const { label, path } of result.older) print(escapeLine(`the older files of ${label} are in ${path}`));
@@ -206,7 +206,6 @@ async function movesAway(client: ApiClient, stack: string, sets: readonly DataSe
 /** Warns of data that Docker will not get, and of host scripts that still call task-org for this project. */
 async function habitWarnings(client: ApiClient, project: Project): Promise<string[]> {
   const { name, services } = project;
-  const { items = [] } = (await listChanges(client, name).catch(ignoreNotFound)) ?? {};
   const { tasks = [] } = (await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound)) ?? {};
   const names = [...services].flatMap(([service, { container_name }]) => [
     `${name}-${service}`,
@@ -217,12 +216,6 @@ async function habitWarnings(client: ApiClient, project: Project): Promise<strin
       ? isAbout(line, project)
       : wordsIn(line.text, line.variables).some((word) => names.includes(word));
   return [
-    ...items
-      .slice(0, 1)
-      .map(
-        ({ path }) =>
-          `the cluster lacks the change of ${shortList([path], 1, items.length)}, so look among the older files before you delete those; before the eject, task-org adopt --changes ${name} --dry-run lists them`,
-      ),
     ...tasks.flatMap(({ name: task, data }) =>
       data?.branches
         ? `writes that were set aside stay in the cluster; task-org volume branches ${task} lists them`
@@ -232,27 +225,6 @@ async function habitWarnings(client: ApiClient, project: Project): Promise<strin
       .filter((line) => line.text.includes('task-org') && isOwn(line))
       .map(({ file, number, text }) => `${file}:${number} must use docker again: ${text}`),
   ];
-}
-
-/** Unmounts the stack's live folders, since Docker needs ordinary directories. Mounts them again if the stack stays in the cluster. */
-async function withoutLiveFolders(
-  client: ApiClient,
-  stack: string,
-  move: () => Promise<EjectResult>,
-): Promise<EjectResult> {
-  const folders = (await mountedHere(client)).filter((folder) => folder.stack === stack);
-  for (const { directory, task, path } of folders)
-    await unmountFolder(client, directory, `Docker gets its files, with ${task}:${path}`);
-  let result: EjectResult | undefined;
-  try {
-    result = await move();
-    return result;
-  } finally {
-    for (const { directory, task, path } of result?.side === 'docker' ? [] : folders)
-      await mountFolder(client, { directory, task, path }).catch((error: Error) =>
-        printWarnings([`${directory} is not live again: ${error.message}`]),
-      );
-  }
 }
 
 const composeFlags = ({ file, projectName, profile, envFile }: EjectFlags): string[] => [

@@ -15,6 +15,7 @@ import { Mirror } from '../copy/mirror.ts';
 import { retireContainers } from '../docker/containers.ts';
 import { containersUsing, unmountSharedFolder } from '../moves/shared-folder.ts';
 import { applyJournal } from './journals.ts';
+import { releaseFolders } from './live-folders.ts';
 import { mirrorVolume } from './live-volumes.ts';
 import { hasContent } from './plan.ts';
 
@@ -113,6 +114,7 @@ export async function handOver(ctx: HandOver): Promise<void> {
         });
       const copies = await copyAll(true);
       for (const { source, label } of copies) await applyJournal(source, label, signal);
+      await releaseFolders(ctx.client, move.folders ?? []);
       await expectUnused(copies.flatMap(({ destination, onlyMissing }) => (onlyMissing ? [] : destination)));
       report({ text: 'putting the files in place' });
       await record({ ...move, copies, attempt, step: 'clearing' });

@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { DataSetIdSchema } from '#model/record-schemas.ts';
+import { MountRequest } from '#features/data/live-folders/model.ts';
 import { DockerContainer } from '../schemas.ts';
 
 const Text = Type.String();
@@ -74,6 +75,8 @@ export const EjectMove = Type.Object({
   /** The volumes that are read where they are mounted, and those among them whose copy on this machine is deleted first. */
   live: Type.Optional(Type.Array(DataSetIdSchema)),
   givenUp: Type.Optional(Type.Array(DataSetIdSchema)),
+  /** The stack's live folders on this machine. */
+  folders: Type.Optional(Type.Array(MountRequest)),
   start: Type.Boolean(),
   /** The stack holds this shared folder. The `containers` that use it are listed before they are stopped for the last copy. */
   sharedFolder: Type.Optional(Type.Object({ directory: Text, containers: Type.Optional(Type.Array(DockerContainer)) })),

@@ -6,6 +6,7 @@ import type { SettleContext } from '../moves/context.ts';
 import { mountSharedFolder } from '../moves/shared-folder.ts';
 import { arePortsClosed, openPorts } from './closed-ports.ts';
 import { hasStarted, inspectContainers, lanNetworks, startProject, wasExposed } from './docker-project.ts';
+import { restoreFolders } from './live-folders.ts';
 import type { EjectMove, EjectOutcome } from './schemas.ts';
 import { moveFiles } from './switch-files.ts';
 
@@ -84,6 +85,7 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     await removeIfEmpty(aside);
     if (isNew) await removeIfEmpty(destination);
   }
+  await restoreFolders(client, move.folders ?? [], say);
   if (move.sharedFolder?.containers !== undefined) await mountSharedFolder(client, stack, move.sharedFolder);
   await resumeUsers();
   await journal.clear();

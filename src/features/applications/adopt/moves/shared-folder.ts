@@ -2,7 +2,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { isWithin } from '#model/host-access.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { resolveLocalLinks } from '#features/applications/host-access/client.ts';
-import { mountedHere, mountFolder, unmountFolder } from '#features/data/live-folders/client.ts';
+import { makeLive, mountedHere, unmountFolder } from '#features/data/live-folders/client.ts';
 import { engine, isOurs, remember } from '../docker/containers.ts';
 import { isRunning, listContainers } from '../docker/inventory.ts';
 import type { DockerContainer } from '../schemas.ts';
@@ -28,7 +28,11 @@ export async function mountSharedFolder(
   { directory, copiedAt }: { readonly directory: string; readonly copiedAt?: number },
 ): Promise<void> {
   const place = { task: name, path: `/${name}/${SEED_CONTENT}`, stack: name, volume: name, subPath: SEED_CONTENT };
-  await mountFolder(client, { directory, ...place, ...(copiedAt !== undefined && { copiedAt }) });
+  await makeLive(
+    client,
+    { directory, ...place, ...(copiedAt !== undefined && { copiedAt }) },
+    { deliversChanges: copiedAt !== undefined },
+  );
 }
 
 export async function unmountSharedFolder(client: ApiClient, name: string): Promise<void> {

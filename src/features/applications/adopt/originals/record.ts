@@ -10,7 +10,6 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { isServiceOf } from '../docker/inventory.ts';
 import { adoptedDir } from '../moves/directory.ts';
-import { CopiedIn } from '../schemas.ts';
 
 // Records what an adoption has left on this machine. The record is a local file, so no API client can direct the peer at a path.
 
@@ -22,13 +21,15 @@ const Originals = Type.Object({
   containers: Type.Array(Type.String()),
   /** `volume` is the cluster's volume that has the files of `path`. */
   paths: Type.Array(
-    Type.Object({ path: Type.String(), volume: Type.String(), dockerVolume: Type.Optional(Type.String()) }),
+    Type.Object({
+      path: Type.String(),
+      volume: Type.String(),
+      dockerVolume: Type.Optional(Type.String()),
+      wasLive: Type.Optional(Type.Boolean()),
+    }),
   ),
   /** When the last copy began. Adoptions by earlier releases lack this field. */
   copiedAt: Type.Optional(Type.Number()),
-  /** The user has seen the changes up to this time. */
-  seenAt: Type.Optional(Type.Number()),
-  copiedIn: Type.Optional(CopiedIn),
 });
 export type Originals = Static<typeof Originals>;
 const check = checker(Originals);

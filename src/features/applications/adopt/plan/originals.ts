@@ -10,8 +10,8 @@ import type { PathUse } from './parents.ts';
 import type { Plan } from './plan.ts';
 import type { OriginalsList } from '../schemas.ts';
 
-/** Records the containers and paths that stay behind. Must run just before the last copy, since later changes are reported. */
-export async function recordOriginals(dataDir: string, plan: Plan, attempt: string): Promise<void> {
+/** Records the containers and paths that stay behind. Must run just before the last copy. Returns the time from which changes count. */
+export async function recordOriginals(dataDir: string, plan: Plan, attempt: string): Promise<number> {
   const { name, copies, prepared } = plan;
   const paths = copies.flatMap(({ source: path, volume, dockerVolume }) =>
     path === undefined ? [] : { path, volume, ...(dockerVolume && { dockerVolume }) },
@@ -20,7 +20,9 @@ export async function recordOriginals(dataDir: string, plan: Plan, attempt: stri
     if (path !== undefined && !paths.some((one) => one.volume === volume))
       paths.push({ path: await realPathOf(path), volume });
   const containers = plan.containers.map(({ container }) => container.Name.slice(1));
-  await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt: Date.now() });
+  const copiedAt = Date.now();
+  await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt });
+  return copiedAt;
 }
 
 /** Returns the reason, if any, why `adopt --remove-originals` must keep a volume or folder. `own` are the project's mounts. */

@@ -1,12 +1,12 @@
 import { sqliteFiles } from '#model/databases.ts';
-import { isDataPath, overlaps } from '#model/host-paths.ts';
+import { overlaps } from '#model/host-paths.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { looksLikeData } from '#model/own-files.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { shortList } from '#model/short-list.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { mayHangAt } from '#features/applications/host-access/client.ts';
-import { holdsDatabase, holdsSqliteWithoutWal } from '#features/data/live-folders/client.ts';
+import { holdsSqliteWithoutWal } from '#features/data/live-folders/client.ts';
 import { findOwnFiles } from '../docker/container-files.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 import { absentDisks } from '../eject/disks.ts';
@@ -121,33 +121,25 @@ async function describeOwnFiles({ copies }: Plan, one: ServiceContainer): Promis
       ];
 }
 
-function describeSharing({ name, copies, fates, others }: Plan): string[] {
-  const live = fates.filter(({ bind }) => bind.chosen === 'live').map(({ bind }) => bind.realPath);
+function describeSharing({ copies, others }: Plan): string[] {
   const sources = copies.flatMap(({ source }) => source ?? []);
+  const volumes = copies.flatMap(({ source, dockerVolume }) => (dockerVolume && source) || []);
   const stale = others.filter(
-    ({ realPath, isMoved }) =>
-      realPath.length > 1 && !isMoved && sources.some((source) => overlaps(source, realPath) && !live.includes(source)),
+    ({ realPath, isMoved }) => realPath.length > 1 && !isMoved && volumes.some((source) => overlaps(source, realPath)),
   );
   return [
-    ...fates.flatMap(({ bind: { realPath, storedAs } }) =>
-      others.flatMap((one) => {
-        if (!one.isMoved || !isDataPath(realPath) || !overlaps(realPath, one.realPath)) return [];
-        return `${storedAs}: ${one.project} has had its own copy of ${one.realPath} since it was adopted, so neither sees what the other writes; to share it, stop ${name}, eject ${one.project}, and then adopt both`;
-      }),
-    ),
     ...about(
       stale.map(({ who }) => who),
-      'mounts the data or a folder above it, and will see only the old files there',
+      "mounts a volume of the project or Docker's folder of volumes, and will see only the old files there",
     ),
     ...about(
       sources.flatMap((source) => absentDisks(source)),
       '/etc/fstab has a disk there that is not mounted, so its files are not copied',
     ),
     ...about(
-      sources.filter((source) => mayHangAt(source) && !live.includes(source)),
+      sources.filter((source) => mayHangAt(source)),
       'it is on a share or a FUSE file system, where the peer cannot notice later changes; if others write there, give it the kind pinned',
     ),
-    ...about(live.filter(holdsDatabase), 'it has a database, which no program may open through a live folder'),
   ];
 }
 

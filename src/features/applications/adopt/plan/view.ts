@@ -14,7 +14,6 @@ import type { Plan } from './plan.ts';
 import { folderTask } from './shared-folders.ts';
 import { flagToSend, viewSpace } from './space.ts';
 import { waitingServices } from './waiting.ts';
-import { holdsDatabase } from '#features/data/live-folders/client.ts';
 import { about, risksOf, scriptsOf } from './risks.ts';
 
 // A plan as the user sees it. This is also what `--format json` prints.
@@ -204,28 +203,12 @@ export const foldByKey = (lines: Iterable<string>): string[] =>
     same.length > 3 ? `${same[0]}; likewise in ${same.length - 1} more places` : same,
   );
 
-/** A live folder is slower than a disk, so the plan does not suggest it for a large folder such as a media library. */
-const MAX_OFFERED_LIVE = { files: 1000, bytes: 1024 ** 3 };
-
 async function differencesOf(plan: Plan, program: string): Promise<string[]> {
   const { describeNotices } = await loadProjectTools();
   const { prepared, containers, fates, machines } = plan;
   const { project, draft } = prepared;
   const specs = draft.tasks.map(({ spec }) => spec);
-  const live = fates.filter(({ bind }) => bind.chosen === 'live').map(({ bind }) => bind);
-  const replicated = fates.filter(({ as, bind }) => as === 'replicated' && !live.includes(bind));
-  const folders = replicated.map(({ bind }) => bind);
-  const offers = replicated.flatMap(({ bind, size = { files: 0, bytes: 0 } }) => {
-    const isSmall = size.files <= MAX_OFFERED_LIVE.files && size.bytes <= MAX_OFFERED_LIVE.bytes;
-    const [flag] = [...project.services].flatMap(([service, { volumes = [] }]) =>
-      volumes.flatMap(({ source, target, read_only }) =>
-        source === bind.path && !read_only ? `${service}:${target}=live` : [],
-      ),
-    );
-    return isSmall && flag && !holdsDatabase(bind.realPath)
-      ? `${shown(bind.storedAs)}: if other programs use it, add --storage ${quoteWord(flag)}`
-      : [];
-  });
+  const folders = fates.filter(({ as }) => as === 'replicated').map(({ bind }) => bind);
   const example = containers.find(({ container }) => container.State.Running) ?? containers[0];
   const task = specs.find(({ service }) => service === example?.service)?.name;
   const hasData = draft.holdings.some(({ backedUp }) => backedUp);
@@ -239,12 +222,7 @@ async function differencesOf(plan: Plan, program: string): Promise<string[]> {
       : []),
     ...about(
       folders.map(({ storedAs }) => shown(storedAs)),
-      'no longer used or updated; task-org compose cp reaches the files in the cluster',
-    ),
-    ...offers,
-    ...about(
-      live.map(({ storedAs }) => shown(storedAs)),
-      'allowed on this machine, and mounted from the cluster; its present files are kept beside it. Unmount it before any rm -r above it',
+      'goes on showing the present files, wherever its service runs; deleting them there deletes the data',
     ),
     ...about(
       plan.orphans.map(({ container }) => container.Name.slice(1)),
@@ -265,7 +243,6 @@ async function differencesOf(plan: Plan, program: string): Promise<string[]> {
       "names work between Docker's containers and the services, but their addresses change, and a proxy that reads Docker's labels does not see the services",
     ),
     ...describeNotices(
-      project,
       draft,
       specs.map(({ name }) => name),
     ),

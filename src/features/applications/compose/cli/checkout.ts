@@ -7,6 +7,7 @@ import { isWithin } from '#model/host-access.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { unpackFiles, whatIsAt } from '#services/archive/unpack.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
+import { mountedHere, realDirectory } from '#features/data/live-folders/client.ts';
 import { CHECKOUT_FILE, isEmptySeed, isLiveSeed } from '#features/data/project-volumes/document.ts';
 import type { ProjectView, StoredProject } from '../files-schemas.ts';
 import { loadProject, settingsOptions } from '../loader/load-project.ts';
@@ -96,7 +97,9 @@ async function writeBinds(
   { project, seeds }: ProjectView,
   place: (path: string) => Promise<string | undefined>,
 ): Promise<string[]> {
-  const [notes, written] = [[] as string[], [] as string[]];
+  const notes: string[] = [];
+  const written: string[] = [];
+  const live = (await mountedHere(client)).map(({ directory }) => directory);
   for (const [volume, path] of Object.entries(project.binds).sort(([, a], [, b]) => a.length - b.length)) {
     const seed = seeds[volume];
     if (isEmptySeed(seed ?? project.deployed?.seeds[volume])) continue;
@@ -104,6 +107,9 @@ async function writeBinds(
     if (to === undefined) notes.push(`${path} is not written: it is outside the project`);
     else if (seed === undefined) notes.push(`${path} is not written: the cluster does not have its files`);
     else if (isLiveSeed(seed)) notes.push(`${path} is a live folder, which up mounts`);
+    // The upload is older than the volume's files, and would replace them.
+    else if (live.includes(await realDirectory(to)))
+      notes.push(`${path} is not written: up gives it the cluster's present files`);
     else if (!written.some((outer) => isWithin(to, outer))) {
       const archive = await client.stream('GET', `/v1/mounts/seeds/${seed}`);
       const owner = process.getuid?.() === 0 ? 'kept' : 'self';

@@ -1,5 +1,5 @@
 import { lstat, mkdir, readlink, realpath } from 'node:fs/promises';
-import { basename, dirname, join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import type { ApiClient } from '#client/api-client.ts';
@@ -8,7 +8,6 @@ import { packFiles, readFiles } from '#services/archive/pack.ts';
 import { unpackFiles } from '#services/archive/unpack.ts';
 import { note, printError, printWarnings } from '#terminal/output.ts';
 import type { PathView } from '#features/applications/container-tools/schemas.ts';
-import { noteCopy } from './adoption.ts';
 import { type Found, parseLocation, placeCopy, sourceName } from './copy-paths.ts';
 import type { StackDetail } from '../schemas.ts';
 import { fetchServices, stackRoute } from './project.ts';
@@ -45,11 +44,7 @@ export async function copy(
   const skipped = replicasAt(tasks, flags.index).filter((one) => !isRunning(one));
   printWarnings(skipped.map(({ name, state }) => `${name} is ${state}, and does not get the files`));
   if (source.path !== '-') {
-    for (const replica of replicas) {
-      const at = Date.now();
-      const { path, place } = await copyIn(client, replica, source.path, destination.path, flags);
-      await noteCopy(client, { stack, path, target: `${service}:${place}`, at });
-    }
+    for (const replica of replicas) await copyIn(client, replica, source.path, destination.path, flags);
     return;
   }
   await copyInput(client, replicas, destination.path, flags);
@@ -111,19 +106,12 @@ async function* download(client: ApiClient, route: string): AsyncGenerator<Uint8
 }
 
 /** Returns the real path of what it has copied, and its place in the container. */
-async function copyIn(
-  client: ApiClient,
-  replica: Replica,
-  from: string,
-  to: string,
-  flags: CopyFlags,
-): Promise<{ path: string; place: string }> {
+async function copyIn(client: ApiClient, replica: Replica, from: string, to: string, flags: CopyFlags): Promise<void> {
   const source = await findLocal(from, flags.followLink ? MAX_LINKS : 0);
   if (source.kind === 'missing') throw new TaskOrgError('not_found', `there is no ${source.path} on this machine`);
   if (source.kind === 'other') throw new TaskOrgError('refused', `${from} is not a file, a directory or a link`);
   const { directory, name } = placeCopy({ ...source, path: from }, await findRemote(client, replica, to, true));
   const root = source.kind === 'directory' ? await realpath(source.path) : source.path;
-  const real = join(await realpath(dirname(root)), basename(root));
   const files = readFiles(root, name, {
     onSkipped: (path) => printWarnings([`${path} is a pipe, socket or device, and is not copied`]),
   });
@@ -135,7 +123,6 @@ async function copyIn(
     archive.destroy();
   }
   note(`copied ${from} to ${replica.name}:${to}`);
-  return { path: real, place: resolve('/', directory, name) };
 }
 
 /** Standard input can be read only once, so all replicas get it at the same time. */

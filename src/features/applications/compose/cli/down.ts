@@ -4,7 +4,7 @@ import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
-import { mountedHere, unmountCommand, unmountFolder } from '#features/data/live-folders/client.ts';
+import { flushFolders, mountedHere, realDirectory, unmountFolder } from '#features/data/live-folders/client.ts';
 import { locate, removeProjectFiles } from '#features/data/project-volumes/client.ts';
 import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
@@ -48,6 +48,9 @@ export async function down(
   const named = volumes ? (isOther ? { volumes: [], tasks: [] } : await namedData(client, options)) : undefined;
   const unprotected = volumes ? await confirmDeletion(client, options, named, yes) : undefined;
   const images = rmi && !isOther && (await findImagesToRemove(client, options, rmi, []));
+  const live = (await mountedHere(client)).filter(({ stack }) => stack === name);
+  // A synchronized folder keeps its files when its volume is deleted, and needs the newest ones.
+  if (volumes && live.length > 0) await flushFolders(client, { stack: name }).catch(reportUnflushed);
   note(`stopping ${name}`);
   const change = await whileElecting(() => remove(client, name, named ?? volumes, { timeout, unprotected }));
   const { tasks, warnings = [], trash, kept, isIncomplete } = change;
@@ -56,12 +59,9 @@ export async function down(
   printWarnings(warnings);
   if (isAllDeleted) await whileElecting(() => removeProjectFiles(client, name));
   for (const task of tasks) print(`${task} removed`);
-  for (const { directory } of (await mountedHere(client)).filter(({ stack }) => stack === name))
-    if (isAllDeleted) await unmountFolder(client, directory, 'its files were deleted with the volumes');
-    else
-      note(
-        `${directory} gives errors until the next up, and its files stay in the cluster; to remove it: ${unmountCommand(directory)}`,
-      );
+  if (isAllDeleted)
+    for (const { directory } of live) await unmountFolder(client, directory, 'its files were deleted with the volumes');
+  else if (live.length > 0) await flushFolders(client, { stack: name }).catch(reportUnflushed);
   if (tasks.length === 0) note(`${name} has no services`);
   if (kept !== undefined) {
     note(
@@ -70,9 +70,19 @@ export async function down(
     note(`to delete all data of ${name}: task-org compose -p ${name} down -v`);
   }
   if (isAllDeleted || trash !== undefined) noteDeletedData(trash?.[0]);
-  if (!volumes && tasks.length > 0) await noteOutdatedCopies(client, options);
+  if (!volumes && tasks.length > 0)
+    await noteOutdatedCopies(
+      client,
+      options,
+      live.map(({ directory }) => directory),
+    );
   if (images) await removeImages(client, images);
 }
+
+const reportUnflushed = (error: Error): void => {
+  printWarnings([error.message]);
+  process.exitCode = 1;
+};
 
 const remove = (
   client: ApiClient,
@@ -84,17 +94,19 @@ const remove = (
     ? client.json('DELETE', stackRoute(name) + queryString({ volumes: data, ...fields }))
     : client.json('POST', `${stackRoute(name)}/down`, { ...data, ...fields });
 
-/** Nothing is written back, so `docker compose up` would start on older data, or none. */
-async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Promise<void> {
+/** Except for the `live` paths, nothing is written back, so `docker compose up` would start on older data, or none. */
+async function noteOutdatedCopies(client: ApiClient, options: LoadOptions, live: readonly string[]): Promise<void> {
   const loaded = unlessInvalid(() => loadProject(options));
   if (loaded === undefined) return;
   const adoption = await fetchAdoption(client, loaded.name);
   const chosen = withChoices(loaded, adoption?.choices);
   const project = await withStoredVolumes(client, chosen);
   const holdings = unlessInvalid(() => planMounts(project, serviceMounts(project)).holdings) ?? [];
-  const places = holdings
-    .filter(({ backedUp }) => backedUp)
-    .map(({ path, importedFrom, adoptedFrom }) => path ?? importedFrom ?? adoptedFrom ?? "Docker's volumes");
+  const places: string[] = [];
+  for (const { path, importedFrom, adoptedFrom } of holdings.filter(({ backedUp }) => backedUp)) {
+    const source = path ?? importedFrom ?? adoptedFrom;
+    if (source === undefined || !live.includes(await realDirectory(source))) places.push(source ?? "Docker's volumes");
+  }
   if (places.length === 0) return;
   note(escapeLine(`the present data is in the cluster, and not in ${[...new Set(places)].join(', ')}`));
   const targets = holdings.map(({ task, volume }) => ({ task, slot: 0, volume }));

@@ -1,5 +1,4 @@
 import { relative } from 'node:path';
-import { liveMounts } from '#adapters/host/mounts.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { note, printWarnings } from '#terminal/output.ts';
@@ -14,11 +13,11 @@ import type { StackDetail } from '../schemas.ts';
 import type { Binds } from '../service/lifecycle-schemas.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
-import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
+import { fetchAdoption } from './adoption.ts';
 import { fetchIdentity } from './identity.ts';
 import { planBinds } from './bind-plan.ts';
 import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
-import { warnOfChanges } from '#terminal/unapplied-changes.ts';
+import { livePathsOf } from './live-binds.ts';
 import { regularFile } from './kept-files.ts';
 
 // Under Docker a bind is live, so a service that starts reads the edits. Here they are uploaded first. Nothing else is taken from
@@ -55,13 +54,11 @@ export async function uploadEditedBinds(
   return { binds: edited.length > 0 ? edited.map(([volume, seed]) => ({ volume, seed })) : undefined, report };
 }
 
-/** Under Docker a start also reads the files of secrets, configs and adopted folders. Without the project's files, the peer may know of an edit. */
+/** Under Docker a start also reads the files of secrets and configs. */
 export async function warnOfOtherEdits(client: ApiClient, options: LoadOptions): Promise<void> {
   const stack = findProjectName(options);
   const project = unlessInvalid(() => loadProject(options));
-  if (project === undefined) return await warnOfChanges(client, { stack });
-  const adoption = await fetchAdoption(client, stack);
-  await warnOfEditedFolders(client, withChoices(project, adoption?.choices), adoption);
+  if (project === undefined) return;
   const files = [project.model.secrets, project.model.configs].flatMap((all) =>
     Object.values(all ?? {}).flatMap(({ file }) => file ?? []),
   );
@@ -85,10 +82,11 @@ async function readBinds(
   if (project.files[0] !== source.split(',')[0])
     throw new TaskOrgError('refused', `the project was deployed from ${source}; run this there, or deploy with up`);
   // For the seeds that live folders keep.
-  const tasks = liveMounts().length > 0 ? await deployedTasksOf(client, project.name) : [];
+  const tasks = client.isLocal ? await deployedTasksOf(client, project.name) : [];
   const knownVolumes = tasks.length > 0 ? (await fetchIdentity(client, project.name))?.volumes : undefined;
+  const livePaths = await livePathsOf(client, project, tasks);
   return await prepareMounts(
-    { ...project, deployed: tasks, ...(knownVolumes && { knownVolumes }) },
+    { ...project, deployed: tasks, livePaths, ...(knownVolumes && { knownVolumes }) },
     serviceMounts(project),
     (volume) => deployed.some((one) => one.volume === volume),
   );

@@ -1,91 +1,140 @@
-import { stat } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
-import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
+import { isRoot } from '#client/local-peer.ts';
+import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
-import { printWarnings } from '#terminal/output.ts';
+import { note, printWarnings } from '#terminal/output.ts';
 import * as folders from '#features/data/live-folders/client.ts';
+import { projectVolumes } from '#features/data/project-volumes/client.ts';
+import type { DeployedTask } from '#features/data/project-volumes/document.ts';
 import type { Project } from '../loader/load-project.ts';
+import { declaredBindKind } from '../loader/mount-kinds.ts';
 import { liveBinds } from '../translate/mount-kinds.ts';
-import { taskNameOf } from '../translate/names.ts';
 import type { StackDraft } from '../translate/stack.ts';
-import { fetchAdoption } from './adoption.ts';
-import { importedAt } from './import-binds.ts';
 
-// Mounts the binds of the kind `live`. Their files first reach the cluster like those of any other bind.
+// Keeps the paths of a project's writable binds true on this machine. Their files first reach the cluster like those of any bind.
 
 type Deployment = { readonly project: Project; readonly draft: Pick<StackDraft, 'tasks' | 'holdings'> };
 
-/**
- * Checks the folders without changing them, and returns a function that mounts them once the services run. That function
- * takes the volumes whose files were not delivered. Files older than `since` are left to the deployment.
- */
+/** The real paths whose files are the cluster's already, so that there is nothing to upload. Changes nothing. */
+export async function livePathsOf(
+  client: ApiClient,
+  project: Project,
+  deployed: readonly DeployedTask[],
+  useProject: readonly string[] = [],
+): Promise<Set<string>> {
+  const own = (await folders.mountedHere(client)).filter(({ stack, volume }) => stack === project.name && volume);
+  const isDeployed = (volume = ''): boolean =>
+    deployed.some(({ volumes }) => volumes.some(({ name }) => name === volume));
+  const stored = own.every(({ volume }) => isDeployed(volume)) ? [] : await projectVolumes(client, project.name);
+  const replaced = await Promise.all(useProject.map((path) => folders.realDirectory(resolve(path))));
+  return new Set(
+    own.flatMap(({ directory, volume = '' }) =>
+      (isDeployed(volume) || stored.includes(volume)) && !replaced.includes(directory) ? directory : [],
+    ),
+  );
+}
+
+export interface LiveBinds {
+  /** Delivers the last edits of synchronized folders, and releases those that this deployment fills or no longer writes. */
+  beforeDeployment(): Promise<void>;
+  /** Takes the volumes whose files were not delivered, and the time since which the cluster may lack changes of the others. */
+  afterDeployment(undelivered: readonly string[], copiedAt: number): Promise<void>;
+}
+
+interface Options {
+  readonly isAdopting?: boolean;
+  readonly useProject?: readonly string[] | undefined;
+  /** The host paths that this deployment imports. */
+  readonly imported?: readonly string[];
+}
+
+/** Checks the paths without changing them. */
 export async function planLiveBinds(
   client: ApiClient,
   { project, draft }: Deployment,
-  {
-    since,
-    isAdopting = false,
-    useProject = [],
-  }: { since: number; isAdopting?: boolean; useProject?: readonly string[] | undefined },
-): Promise<(undelivered?: readonly string[]) => Promise<void>> {
-  const binds = liveBinds(project).filter(({ service }) => draft.tasks.some(({ spec }) => spec.service === service));
-  if (binds.length > 0 && !client.isLocal)
-    printWarnings(binds.map(({ source }) => `${source} is not live here, since the peer is not this machine's`));
-  const mounted = await folders.mountedHere(client);
-  for (const { path } of draft.holdings) {
-    const real = path && mounted.length > 0 && (await folders.realDirectory(path));
-    const folder = mounted.find(({ directory }) => directory === real);
-    if (folder !== undefined && (folder.stack !== project.name || useProject.some((one) => resolve(one) === path)))
-      throw new TaskOrgError('refused', `${path} has no files of its own: it shows ${folder.task}:${folder.path}`, {
-        hint: `first run ${folders.unmountCommand(folder.directory)}`,
+  { isAdopting = false, useProject = [], imported = [] }: Options,
+): Promise<LiveBinds> {
+  const stack = project.name;
+  const specs = draft.tasks.map(({ spec }) => spec);
+  const declared = liveBinds(project).filter(({ service }) => specs.some((spec) => spec.service === service));
+  if (!client.isLocal)
+    printWarnings(declared.map(({ source }) => `${source} is not live here, since the peer is not this machine's`));
+  const listed = await folders.mountedHere(client);
+  const released: string[] = [];
+  const steps: LiveBinds['afterDeployment'][] = [];
+  for (const holding of client.isLocal ? Map.groupBy(draft.holdings, ({ volume }) => volume).values() : []) {
+    const { volume, path, importedFrom, adoptedFrom, isData, isMounted } = holding[0] as (typeof holding)[number];
+    const source = path ?? importedFrom ?? adoptedFrom;
+    if (source === undefined) continue;
+    const directory = await folders.realDirectory(source);
+    const present = listed.find((one) => one.directory === directory);
+    const isReplaced = useProject.some((one) => resolve(one) === source);
+    if (present !== undefined && (present.stack !== stack || (isReplaced && present.mode === undefined)))
+      throw new TaskOrgError('refused', `${source} has no files of its own: it shows ${present.task}:${present.path}`, {
+        hint: `first run ${folders.unmountCommand(directory)}`,
       });
-  }
-  const steps: ((undelivered: readonly string[]) => Promise<unknown>)[] = [];
-  for (const { source, service, target } of client.isLocal ? binds : []) {
-    const request = {
-      directory: await folders.realDirectory(source),
-      task: taskNameOf(project.name, service),
-      path: target,
-    };
-    const { directory } = request;
-    const present = mounted.find((one) => one.directory === directory);
-    if (present?.task === request.task && present.path === target) {
-      steps.push(() => folders.untilConnected(client, request));
-      continue;
-    }
-    const twin = mounted.find(({ task, path }) => task === request.task && path === target);
-    if (twin !== undefined && !isAdopting)
+    const kind = declaredBindKind(project, source);
+    const isWanted = isData && kind !== 'copied';
+    if (present?.mode === 'synced' && (!isWanted || (path !== undefined && !isMounted))) released.push(directory);
+    const twin = listed.find((one) => one !== present && one.stack === stack && one.volume === volume);
+    const hasTwin = present === undefined && twin !== undefined && !isAdopting && existsSync(twin.directory);
+    if (hasTwin && kind === 'live')
       throw new TaskOrgError(
         'refused',
-        `${source} may be an old copy: ${twin.task}:${target} is live at ${twin.directory}`,
+        `${source} may be an old copy: ${twin.task}:${twin.path} is live at ${twin.directory}`,
         {
           hint: `run this in that project's directory, or first run ${folders.unmountCommand(twin.directory)}`,
         },
       );
-    if ((await stat(directory).catch(ignoreEnoent))?.isDirectory() === false)
-      throw new TaskOrgError('invalid_input', `${source} cannot be live: it is no directory`, {
-        hint: 'bind its directory instead',
-      });
-    await folders.checkDirectory(client, directory, { stack: project.name });
-    const holding = draft.holdings.find((one) =>
-      isWithin(source, one.path ?? one.importedFrom ?? one.adoptedFrom ?? '\0'),
-    );
-    const copiedAt =
-      holding?.adoptedFrom && !isAdopting
-        ? (await fetchAdoption(client, project.name))?.at
-        : holding?.importedFrom && (await importedAt(client, project.name, holding.importedFrom));
-    const before = (time: number) => (present ? new Map<string, string>() : folders.listVersions(directory, time));
-    // The directory may be an old copy, so the cluster's data gets only the files that arrive during this command.
-    const skipped = await before(since);
-    const taken = copiedAt ? await before(copiedAt) : skipped;
-    steps.push((undelivered) => {
-      const delivered = undelivered.includes(holding?.volume ?? '') ? new Map() : taken;
-      const withheld = [...skipped].flatMap(([name, version]) => (version && !delivered.has(name) ? name : []));
-      return folders.mountFolder(client, request, { skipped, withheld });
+    if (hasTwin && isWanted) note(`${source} gets no files from the cluster; they are in ${twin.directory}`);
+    // The same path on another machine, or in another copy of the project, is not the folder that was adopted.
+    const isElsewhere = adoptedFrom !== undefined && !isAdopting && present === undefined && kind !== 'live';
+    const isAbsent = importedFrom !== undefined && !imported.includes(source) && !existsSync(source) && kind !== 'live';
+    if (!isWanted || hasTwin || isElsewhere || isAbsent || !(await mayBeLive(client, directory, stack, kind))) continue;
+    const holdsProject = project.files.some((file) => isWithin(file, source));
+    const isRelative = project.relativePaths.has(source) && kind !== 'live';
+    steps.push(async (undelivered, since) => {
+      // The owner has yet to decide what becomes of the files, which must stay in view until then.
+      if (undelivered.includes(volume) && present === undefined && kind !== 'live') return;
+      const isCopiedNow =
+        isAdopting || imported.includes(source) || (path !== undefined && !undelivered.includes(volume));
+      // No file is hidden unless the cluster is known to have had it.
+      const copiedAt = isCopiedNow ? since : 0;
+      const request = folders.requestFor({ stack, volume, directory, isRelative, holdsProject, copiedAt }, specs);
+      if (request === undefined) return;
+      if (twin !== undefined && !existsSync(twin.directory)) await folders.unmountFolder(client, twin.directory);
+      await folders.makeLive(client, request, { deliversChanges: isCopiedNow });
     });
   }
-  return async (undelivered = []) => {
-    for (const step of steps) await step(undelivered);
+  return {
+    beforeDeployment: async () => {
+      // A folder that cannot be reached now may be repaired by this very deployment.
+      if (listed.some((one) => one.stack === stack)) await folders.flushFolders(client, { stack }).catch(() => {});
+      for (const directory of released) await folders.unmountFolder(client, directory);
+    },
+    afterDeployment: async (undelivered, copiedAt) => {
+      for (const step of steps) await step(undelivered, copiedAt);
+      if (steps.length > 0) await folders.flushFolders(client, { stack, fill: true });
+    },
   };
+}
+
+/** A peer that is not root, or is of an earlier release, keeps no path live. That is an error only if the project asks for it. */
+async function mayBeLive(
+  client: ApiClient,
+  directory: string,
+  stack: string,
+  kind: string | undefined,
+): Promise<boolean> {
+  try {
+    await folders.checkDirectory(client, directory, { stack, isBind: true });
+    return true;
+  } catch (error) {
+    if (kind === 'live' || !hasCode(error, 'refused', 'invalid_input', 'not_found', 'unreachable')) throw error;
+    if (hasCode(error, 'refused') && isRoot())
+      printWarnings([`${(error as Error).message}, so it does not get the service's writes`]);
+    return false;
+  }
 }

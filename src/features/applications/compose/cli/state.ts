@@ -11,7 +11,6 @@ import type { StackRemoval } from '../service/lifecycle-schemas.ts';
 import { isCopyStack, loadOptions, projectName, stackRoute } from './project.ts';
 import { listServices } from './replicas.ts';
 import { waitForStack } from './wait.ts';
-import { warnOfChanges } from '#terminal/unapplied-changes.ts';
 
 // The commands that stop, start, signal and remove deployed services.
 
@@ -123,8 +122,6 @@ function killCommand(compose: Command): void {
     const tasks = isDeployed ? await change(client, await projectName(compose), 'kill', { services, signal }) : [];
     for (const task of tasks) print(task);
     if (tasks.length === 0) note('no container to kill');
-    // Such a signal usually asks a service to read its configuration again.
-    else if (/HUP|USR|^1$/i.test(signal)) await warnOfChanges(client, { stack: await projectName(compose) });
   });
 }
 

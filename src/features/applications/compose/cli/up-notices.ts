@@ -1,45 +1,29 @@
-import { statSync } from 'node:fs';
 import { relative } from 'node:path';
 import type { NetworkAttachment } from '#model/task-spec.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note } from '#terminal/output.ts';
-import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import type { StackDraft } from '../translate/stack.ts';
-import { holdsDatabase } from '#features/data/live-folders/client.ts';
 
 // Differences from Docker that are no mistake in the file, and would otherwise show only later. Each is said once, when its
 // service is created.
 
-export function printNotices(project: Project, draft: StackDraft, steps: DeployView['steps']): void {
+/** `isAtHome` says that this machine's peer keeps the binds true. */
+export function printNotices(draft: StackDraft, steps: DeployView['steps'], isAtHome: boolean): void {
   const created = steps.flatMap(({ task, action }) => (action === 'create' ? task : []));
-  for (const text of describeNotices(project, draft, created)) note(escapeLine(`unlike Docker: ${text}`));
+  const copies = draft.holdings.flatMap(({ task, path }) =>
+    path === undefined || isAtHome || !created.includes(task) ? [] : relative('.', path) || '.',
+  );
+  const ofCopies = `${[...new Set(copies)].sort().join(', ')}: copied, not mounted live; up or restart delivers edits, and nothing is written back`;
+  for (const text of [...(copies.length > 0 ? [ofCopies] : []), ...describeNotices(draft, created)])
+    note(escapeLine(`unlike Docker: ${text}`));
 }
 
-export function describeNotices(project: Project, draft: StackDraft, tasks: readonly string[]): string[] {
+export function describeNotices(draft: StackDraft, tasks: readonly string[]): string[] {
   const created = draft.tasks.filter(({ spec }) => tasks.includes(spec.name));
-  const binds = draft.holdings
-    .filter(({ task }) => created.some(({ spec }) => spec.name === task))
-    .flatMap(({ path, isLive }) => (path === undefined || isLive ? [] : relative(project.directory, path) || '.'));
   const attachedWith = (applies: (attachment: NetworkAttachment) => unknown): string[] =>
     created.flatMap(({ spec }) => (spec.networks?.some(applies) ? (spec.service ?? []) : []));
-  const offers = created.flatMap(({ spec: { service = '' } }): [string[], string][] => {
-    const lines = (project.services.get(service)?.volumes ?? []).flatMap(({ source, target, read_only }) => {
-      const isCopied = draft.holdings.some(({ path, isLive }) => path && path === source && !isLive);
-      const isFolder =
-        isCopied &&
-        source !== project.directory &&
-        statSync(source ?? '', { throwIfNoEntry: false })?.isFile() !== true;
-      return isFolder && !read_only && !holdsDatabase(source ?? '') ? `${target}: live` : [];
-    });
-    const line = `x-task-org: {mounts: {${lines.join(', ')}}}`;
-    return lines.length === 0
-      ? []
-      : [[[service], `to exchange files with it while it runs, add ${line} for the folders that need it`]];
-  });
   const notices: [subjects: readonly string[], text: string][] = [
-    [binds, 'copied, not mounted live; up or restart delivers edits, and nothing is written back'],
-    ...offers,
     [
       attachedWith(({ address }) => address),
       "the fixed address answers only for tasks in its network, and is not on the container's interface; connections come from the cluster's range (task-org network status), so allow that wherever the subnet is allowed",

@@ -24,11 +24,12 @@ import { networksToSettle, settleNetwork } from '../translate/network-kinds.ts';
 import { setProjectReplication } from '../translate/replication.ts';
 import { expectImageNames, serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
-import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
+import { fetchAdoption } from './adoption.ts';
 import { folderId, withStoredVolumes } from './identity.ts';
 import { expectBackedUp, expectOriginalsUnchanged, planImports } from './import-binds.ts';
 import { captureProject, fetchRevisions } from './kept-files.ts';
 import { expectDataKept } from './kind-changes.ts';
+import { livePathsOf } from './live-binds.ts';
 import { stackRoute } from './project.ts';
 import { checkForUp, type UpFlags } from './up-flags.ts';
 import { applyUpFlags, stopsOnExit } from './up-overrides.ts';
@@ -106,7 +107,6 @@ export async function prepare(
   applyUpFlags(loaded, flags);
   const adoption = adopting ? undefined : await fetchAdoption(client, loaded.name);
   const chosen = withChoices(loaded, adopting ?? adoption?.choices);
-  if (flags.dependenciesOf === undefined) await warnOfEditedFolders(client, chosen, adoption);
   adjust?.(loaded);
   const { stored, kept } = options;
   const replication = flags.replication ?? kept?.replication;
@@ -123,9 +123,10 @@ export async function prepare(
   const deployed = remainingTasks(project, present, flags.removeOrphans);
   const fromCluster = stored && storedMounts(project, deployed, stored);
   const { seeds = new Map<string, string>(), bindSources } = options;
+  const livePaths = stored || adopting ? undefined : await livePathsOf(client, project, present, flags.useProject);
   const mountPlan =
     fromCluster?.mounts ??
-    (await prepareMounts({ ...project, deployed, seeds, bindSources }, services, (one) => !seeds.has(one)));
+    (await prepareMounts({ ...project, deployed, seeds, bindSources, livePaths }, services, (one) => !seeds.has(one)));
   const whole = translateProject(project, mountPlan);
   expectImageNames({ ...project, ...selected });
   expectBackedUp(whole, imports);

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
+import { isRoot } from '#client/local-peer.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { requiredJobsOf } from '#model/task-stack.ts';
 import { warnAndAsk } from '#terminal/history-loss.ts';
@@ -35,6 +36,7 @@ export async function up(
   if (flags.forceRecreate && (flags.recreate === false || flags.start === false))
     throw new TaskOrgError('invalid_input', '--force-recreate cannot be combined with --no-recreate or --no-start');
   const since = Date.now();
+  const isAtHome = client.isLocal && isRoot();
   const { project, files, untouched, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
     prepare(client, { ...options, storage: flags.storage }, named, { ...flags, mayImport: true }),
   );
@@ -43,8 +45,9 @@ export async function up(
   let edit = await checkEdit?.();
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
   const local = options.stored ? { tasks: [], holdings: [] } : draft;
-  const mountLive = await checkForUp(flags, () =>
-    planLiveBinds(client, { project, draft: local }, { since, useProject: flags.useProject }),
+  const imported = imports.map(({ path }) => path);
+  const live = await checkForUp(flags, () =>
+    planLiveBinds(client, { project, draft: local }, { imported, useProject: flags.useProject }),
   );
   const binds = await planBinds(client, mountPlan, flags, untouched);
   const withheld = binds.view.flatMap((bind) => (bind.withheld ? bind.path : []));
@@ -92,7 +95,7 @@ export async function up(
     const plan = await preview().catch((error: unknown) =>
       flags.check ? Promise.reject(error) : offlinePlan(error, project, draft),
     );
-    printNotices(project, draft, plan.steps);
+    printNotices(draft, plan.steps, isAtHome);
     const { view, leavesData } = await findData(plan);
     // A dry run works without a peer, with an earlier release, and with a limited token.
     const allowLists = await allowNeeds(client, draft.tasks).catch(() => undefined);
@@ -145,6 +148,7 @@ export async function up(
   edit = await checkEdit?.();
   await whileNoMaster(() => deliverMounts(client, binds.delivered, { progress: note }));
   await existing.importVolumes();
+  await live?.beforeDeployment();
   await binds.record();
   await binds.recordHomes(true);
   const answer = await importAndDeploy(client, project.name, imports, flags, (id) => send(false, id));
@@ -155,7 +159,7 @@ export async function up(
     note(
       `${service} keeps its image, but its tag names another; to switch, run compose update, or add --pull always or --build`,
     );
-  printNotices(project, draft, result.steps);
+  printNotices(draft, result.steps, isAtHome);
   if (flags.format === 'json') print(JSON.stringify({ ...result, ...existing.view, binds: binds.view }));
   else
     for (const step of result.steps)
@@ -176,7 +180,7 @@ export async function up(
       steps: result.steps,
     });
     await binds.report();
-    await mountLive?.(binds.undelivered);
+    await live?.afterDeployment(binds.undelivered, since);
   };
   await (isAttached ? attach(client, project, { named, flags, untilStarted }) : untilStarted());
 }

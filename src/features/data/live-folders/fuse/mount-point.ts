@@ -1,7 +1,8 @@
+import { hash } from 'node:crypto';
 import { constants, fchmodSync, openSync, readdirSync, readlinkSync } from 'node:fs';
 import { LIVE_FOLDER_TYPE, liveMounts } from '#adapters/host/mounts.ts';
 import { hasErrno } from '#model/errors.ts';
-import { type Folder, mountSourceOf } from '../model.ts';
+import type { Folder } from '../model.ts';
 import { check, ioctl, LONG_BYTES, MNT_DETACH_NOFOLLOW, MS, mount, umount2 } from './libc.ts';
 import { closing, pathOf } from './nodes.ts';
 import { giveBack, setAside } from './original.ts';
@@ -13,6 +14,9 @@ export { pageBytes } from './libc.ts';
 const FS_IOC_GETFLAGS = 0x8000_6601 + (LONG_BYTES << 16);
 const FS_IOC_SETFLAGS = 0x4000_6602 + (LONG_BYTES << 16);
 const FS_IMMUTABLE_FL = 0x10;
+
+/** The source in the mount table, by which a mount is recognized after a directory above it was moved. */
+export const mountSourceOf = (directory: string): string => `task-org:${hash('sha256', directory).slice(0, 16)}`;
 
 function setImmutable(fd: number, isImmutable: boolean): void {
   const problem = 'its file system cannot make it immutable, which keeps writes out while it is not mounted';
@@ -39,6 +43,7 @@ export function mountLocked({ directory, access, volume, copiedAt = 0 }: Folder,
     } catch (error) {
       // EPERM means that the directory is immutable already.
       if (!hasErrno(error, 'EPERM')) throw error;
+      if (volume !== undefined) setImmutable(fd, false);
     }
     if (volume === undefined) {
       setImmutable(fd, true);

@@ -2,9 +2,10 @@ import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { NOTICE_FILE } from '#adapters/host/mounts.ts';
 import { hasErrno } from '#model/errors.ts';
 import { isPartOfDatabase } from '../databases.ts';
-import { type Folder, NOTICE_FILE } from '../model.ts';
+import type { Folder } from '../model.ts';
 import { closing, pathOf } from './nodes.ts';
 
 // The files that a bind's directory had before it became a live folder. They stay below the mount, where no backup tool finds them,

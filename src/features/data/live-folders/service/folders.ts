@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { readdir, realpath, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { writeWhole } from '#adapters/data-dir/data-dir.ts';
 import { LIVE_FOLDER_TYPE, liveMounts, readMounts } from '#adapters/host/mounts.ts';
 import { groupOwner } from '#core/state/groups.ts';
@@ -19,7 +20,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { allowsTarget } from '#features/applications/host-access/service.ts';
 import { CHOICES_VERSION, recordLive } from '#features/data/project-volumes/core.ts';
 import { isAdoptedSeed, mayBeBindOf } from '#features/data/project-volumes/document.ts';
-import { release } from '../fuse/mount-point.ts';
+import { mountSourceOf, release } from '../fuse/mount-point.ts';
 import {
   FILES,
   type Folder,
@@ -28,7 +29,6 @@ import {
   MAX_FOLDERS,
   type MountRequest,
   type MountStatus,
-  mountSourceOf,
 } from '../model.ts';
 import { keepBootUnit } from './boot-unit.ts';
 import { DeletionGuard, type GuardDeps } from './deletions.ts';
@@ -61,6 +61,7 @@ export class Folders {
   readonly #sources: SourceDeps & GuardDeps;
   readonly #entries = new Map<string, Entry>();
   #link: MountLink | undefined;
+  #configuring: Promise<MountStatus> | undefined;
   /** The mounts that `settle` has dealt with. */
   #settled = new Set<string>();
   #errors: readonly string[] = [];
@@ -314,9 +315,14 @@ export class Folders {
   }
 
   #configure(): Promise<MountStatus> {
-    this.#link ??= linkToMountProcess(this.#ctx.dataDir, this.#ctx.log);
-    this.#link.send({ folders: this.#folders().filter(isMount) });
-    return this.#link.applied();
+    // The calls of one turn, such as those of all folders at the start, share one message.
+    this.#configuring ??= setImmediate().then(() => {
+      this.#configuring = undefined;
+      this.#link ??= linkToMountProcess(this.#ctx.dataDir, this.#ctx.log);
+      this.#link.send({ folders: this.#folders().filter(isMount) });
+      return this.#link.applied();
+    });
+    return this.#configuring;
   }
 
   async #expectMounted(directory: string): Promise<void> {
@@ -332,8 +338,7 @@ export class Folders {
     const relay = new Relay(folder, {
       ctx: this.#ctx,
       api: this.#api,
-      // The entry must be listed before the mount process is configured.
-      expectMounted: () => Promise.resolve().then(() => this.#expectMounted(folder.directory)),
+      expectMounted: () => this.#expectMounted(folder.directory),
       expectAllowed: () => this.#expectAllowed(folder),
       sources: this.#sources,
       beforeDeletion: (name) => guard.beforeDeletion(name),
