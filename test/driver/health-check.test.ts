@@ -64,3 +64,17 @@ test.each([
   b.run(await healthEvent(checker, {} as Runtime, { replica: wanted(1), replicaId }, 1, signal, async () => isBusy));
   expect(b.fact()?.health).toBe(health);
 });
+
+test('overlapping backups pause a replica once, until the last of them resumes it', async () => {
+  const calls: string[] = [];
+  const runtime = { pause: async () => calls.push('pause'), resume: async () => calls.push('resume') };
+  const pauses = pausesOf(runtime as unknown as Runtime);
+  const { replicaId } = observed(wanted(1));
+  const folder = { holder: {} };
+  await Promise.all([pauses.pause(replicaId, signal), pauses.pause(replicaId, signal, folder)]);
+  await pauses.resume(replicaId);
+  await pauses.resume(replicaId);
+  expect([calls, pauses.isPaused(replicaId)]).toEqual([['pause'], true]);
+  await Promise.all([pauses.resume(replicaId, folder.holder), pauses.pause(replicaId, signal)]);
+  expect([calls, pauses.isPaused(replicaId)]).toEqual([['pause', 'resume', 'pause'], true]);
+});

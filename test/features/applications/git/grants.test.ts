@@ -70,6 +70,13 @@ function shopWith(fields: object) {
 }
 
 describe('a grant', () => {
+  test("is needed for another task's volume, even one that is named like the stack's own", () => {
+    const shop = shopWith({});
+    const fields = { volumes: [{ name: 'shop_tv', path: '/tv', readOnly: true, from: 'tv' }] };
+    expect(shop.missing(fields)).toBe('volumes: shop_tv (of task tv) (read-only)');
+    expect(shop.forToken(fields)).toContain('shop_tv is a volume of the task tv');
+  });
+
   test.each(KINDS)("names %s in Compose's words, and lets commits keep it", (entry, fields) => {
     const shop = shopWith(fields);
     expect([shopWith({}).missing(fields), shop.present()]).toEqual([entry, [entry]]);

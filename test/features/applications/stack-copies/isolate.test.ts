@@ -28,6 +28,12 @@ const service = (name: string, fields: object = {}): TaskSpec =>
 const copyOf = (spec: TaskSpec, isolation = {}) => isolate([spec], [], { ...ISOLATION, ...isolation });
 
 describe('the specs of a copy', () => {
+  it('lack the volumes of folder tasks', () => {
+    const isolated = copyOf(service('app', { volumes: [{ ...volume('tv'), from: 'tv' }, volume('shop_data')] }));
+    expect(isolated.specs.flatMap(({ volumes }) => volumes.map(({ path }) => path))).toEqual(['/shop_data']);
+    expect(isolated.lacks.get('shop-app')).toEqual(['/tv']);
+  });
+
   const everything = service('app', {
     ...{ privileged: true, pid: 'host', ipc: 'host', uts: 'host', usernsMode: 'host', cgroup: 'host' },
     ...{ capAdd: ['SYS_ADMIN', 'net_admin', 'SYS_NICE'], securityOpt: ['seccomp=unconfined', 'no-new-privileges'] },

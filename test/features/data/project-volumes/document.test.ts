@@ -61,6 +61,9 @@ test.each([
   ['group', { group: 'a' }],
   ['backup', { group: 'b', backup: '10s' }],
   ['onPartition', { group: 'b', onPartition: 'keep' }],
+  ['volumes[0].from', { group: 'tv', volumes: [{ name: 'v', path: '/v', from: 'tv' }] }],
+  ['volumes[0].name', { volumes: [{ name: 'v', path: '/v', from: 'tv' }, 'v:/own'] }],
+  ['onPartition', { onPartition: 'keep', volumes: [{ name: 'v', path: '/v', from: 'tv' }] }],
   ['volumes[0].subPath', { volumes: [{ name: 'v', path: '/v', subPath: 'a/../..' }] }],
 ])('a task document with a wrong %s is refused', (path, fields) => {
   expect(parseTaskDocument({ name: 'a', image: 'x', ...fields })).toMatchObject({ issues: [{ path }] });
