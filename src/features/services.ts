@@ -152,7 +152,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     containerFiles,
     backup,
     replication,
-    createContainerToolService(ctx, { betweenBackups: backup.betweenBackups, flush: replication.flush }),
+    createContainerToolService(
+      ctx,
+      { betweenBackups: backup.betweenBackups, flush: replication.flush },
+      network.hideNames,
+    ),
     createExportService({
       blobs,
       replaceParts: projectVolumes.replaceParts,

@@ -205,7 +205,15 @@ export const CONTAINER_SPEC_FIELDS = {
     'Ports that it listens on, for proxies that read labels. It opens none, only the first 1,024 count, and a change restarts nothing.',
   ),
   extraHosts: List(Word, 'Entries for /etc/hosts, as NAME:ADDRESS or NAME:host-gateway.'),
-  /** Since version 15, as is the next. */
+  /** Since version 15, as are the next two. */
+  containerName: Type.Optional(
+    Text(
+      '^[A-Za-z0-9][\\w.-]*$',
+      'letters, digits, _, . and -',
+      'The name of its container, for docker exec, unless another container of that machine has it. A change restarts nothing.',
+      253,
+    ),
+  ),
   links: List(
     Text('^\\w[\\w.-]{0,127}:\\w[\\w.-]{0,127}$', 'NAME:ALIAS'),
     'Names that only this task resolves, as NAME:ALIAS, where NAME is one in its networks.',

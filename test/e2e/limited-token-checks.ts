@@ -141,6 +141,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       return call('PUT', '/stacks/shop/files', { files: [{ path: 'compose.yaml', role: 'compose', text }] });
     };
     expect(await paste({ privileged: true })).toEqual(refusal('privileged'));
+    expect(await paste({ container_name: 'shop-alias' })).toEqual(refusal('a service outside the stack'));
     expect(await paste({ configs: ['c'] }, { configs: { c: { name: 'blog_c', content: 'x' } } })).toEqual(
       refusal('not reserved'),
     );

@@ -77,13 +77,13 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:docker-compose'))(
     /** Asked of the engines. */
     async function hostOf(task: string): Promise<number | undefined> {
       for (const host of [1, 2, 3])
-        if (lab.isUp(host) && (await net.sh(host, `docker ps -qf name=taskorg-${task}-`))) return host;
+        if (lab.isUp(host) && (await net.sh(host, `docker ps -qf label=org.task-org.name=${task}`))) return host;
       return undefined;
     }
     const fromTask = async (task: string, script: string) =>
       net.sh(
         (await hostOf(task)) ?? 1,
-        `docker exec $(docker ps -qf name=taskorg-${task}- | head -1) sh -c '${script}'`,
+        `docker exec $(docker ps -qf label=org.task-org.name=${task} | head -1) sh -c '${script}'`,
       );
     const relays = (host: number) => net.sh(host, 'docker ps -aqf label=org.task-org.relay');
 

@@ -1,5 +1,7 @@
+import { parseReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica } from '#core/reconcile/types.ts';
 import type { KillTarget } from '#model/boot-protocol.ts';
+import { dockerNameOf } from '#model/container-name.ts';
 import { killTarget } from '../process/kill-target.ts';
 import { takeLayerBack } from './container-layer.ts';
 import { dockerClient } from './docker-client.ts';
@@ -99,7 +101,10 @@ export class ContainerRemovals {
   }
 
   /** Until a removal ends, the engine may hold the name or a port that the next container needs. */
-  async waitForConflicts(replicaId: ReplicaId, { spec }: DesiredReplica): Promise<void> {
-    await (spec.ports.length > 0 ? Promise.all(this.#ended.values()) : this.#ended.get(replicaId));
+  async waitForConflicts(replicaId: ReplicaId, { spec, taskId, slot }: DesiredReplica): Promise<void> {
+    const isNamed = dockerNameOf(spec, slot) !== undefined;
+    const mayConflict = (other: ReplicaId): boolean =>
+      spec.ports.length > 0 || other === replicaId || (isNamed && parseReplicaId(other)?.taskId === taskId);
+    await Promise.all([...this.#ended].flatMap(([other, removal]) => (mayConflict(other) ? removal : [])));
   }
 }

@@ -24,6 +24,8 @@ export const LABEL = {
   cluster: `${PREFIX}cluster`,
   node: `${PREFIX}node`,
   task: `${PREFIX}task`,
+  /** For `docker ps --filter`, since the name of a service's container does not tell its task. */
+  taskName: `${PREFIX}name`,
   slot: `${PREFIX}slot`,
   generation: `${PREFIX}generation`,
   specVersion: `${PREFIX}spec-version`,
@@ -134,6 +136,7 @@ export function containerBody(
       ...ownLabels(owner),
       ...addressLabel(replica),
       [LABEL.task]: replica.taskId,
+      [LABEL.taskName]: spec.name,
       [LABEL.slot]: String(replica.slot),
       [LABEL.generation]: formatGeneration(replica.generation),
       [LABEL.specVersion]: String(replica.specVersion),

@@ -2,6 +2,7 @@ import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { DesiredReplica, ObservedReplica } from '#core/reconcile/types.ts';
 import type { KillTarget } from '#model/boot-protocol.ts';
 import { pollUntil } from '#driver/retry.ts';
+import { dockerNameOf } from '#model/container-name.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { wallMs } from '#model/ids.ts';
 import { keepsLayer } from '#model/task-spec.ts';
@@ -10,11 +11,14 @@ import type { Register } from '#ports/runtime.ts';
 import { targetStands } from './container-cgroup.ts';
 import type { Inheritance } from './container-files.ts';
 import { giveLayer } from './container-layer.ts';
+import { ownContainers } from './container-listing.ts';
 import { begin } from './container-memory.ts';
+import { takeName } from './container-naming.ts';
 import {
   boundPorts,
   containerBody,
   containerName,
+  type ContainerSummary,
   type ImageMount,
   isRunning,
   LABEL,
@@ -25,11 +29,12 @@ import {
 import { runStep } from './container-steps.ts';
 import { createDatabaseLinks } from './database-links.ts';
 import { dockerClient } from './docker-client.ts';
-import { type EngineApi, EngineError, ignoreMissing } from './engine-api.ts';
+import { CALL_TIMEOUT_MS, type EngineApi, EngineError, ignoreMissing } from './engine-api.ts';
 import { isEngineOutage } from './engine-outage.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { type ContainerBody, readHealthLabel, withImageHealth } from './image-health.ts';
 import { type ResolvedMounts, resolveMounts, withSelinuxLabels } from './shared-mounts.ts';
+import { isKeptStopped } from './stopped-containers.ts';
 import { withSubPathsMounted } from './sub-path-mounts.ts';
 import { coresToPin } from '#model/reservations.ts';
 import { withContainerOptions } from './container-options.ts';
@@ -121,6 +126,9 @@ export async function startContainer(
       signal,
     };
     await register(target, { runStep: (step, read) => deps.outsideQueue(() => runStep(context, step, read)) });
+    const wanted = wantedName(owner, replica);
+    if (wanted !== undefined)
+      await takeName(api, owner, { present: id, wanted, labels: made.body.Labels as ContainerSummary['Labels'] });
     signal.throwIfAborted();
     const { note } = await withSubPathsMounted(made.mounts?.subPathLinks, async () => {
       await createDatabaseLinks(api, id, made.mounts?.databases ?? []);
@@ -178,29 +186,48 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
     deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
     return { id: Id, body: complete, mounts, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
+  /** `old` is an earlier container of the same replica. */
+  const reuseOrCreate = async (old: Inspection | undefined): Promise<Created> => {
+    if (old && old.State.Status !== 'removing' && old.State.Status !== 'dead') {
+      const pinned = old.Config.Labels?.[LABEL.cpuset];
+      if (pinned !== undefined) engine.pins.restore(replicaId, pinned);
+      if (isRunning(old.State.Status)) {
+        if (!engine.cgroups.hasLearnt(cgroupParent)) engine.cgroups.learn(old.Id, old.State.Pid, cgroupParent);
+        deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id, cgroupParent) });
+        return { id: old.Id, body, running: asInspected(replica, old) };
+      }
+    }
+    if (old) await deps.remove(old.Id);
+    return await create();
+  };
   try {
     mounts = await resolveMounts(api, owner, replica, body, deps.imageMounts, engine.rootDir);
-    return await create();
+    return await reuseOrCreate(await findRenamed(deps, replica));
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {
       const old = await inspect(api, name);
-      if (old && isOf(owner, replicaId, old) && old.State.Status !== 'removing' && old.State.Status !== 'dead') {
-        const pinned = old.Config.Labels?.[LABEL.cpuset];
-        if (pinned !== undefined) engine.pins.restore(replicaId, pinned);
-        if (isRunning(old.State.Status)) {
-          if (!engine.cgroups.hasLearnt(cgroupParent)) engine.cgroups.learn(old.Id, old.State.Pid, cgroupParent);
-          deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id, cgroupParent) });
-          return { id: old.Id, body, running: asInspected(replica, old) };
-        }
-      }
       // Only what is ours may be removed: the name may have been taken by a person.
       if (old && !isOf(owner, replicaId, old)) throw error;
-      if (old) await deps.remove(old.Id);
-      return await create();
+      return await reuseOrCreate(old);
     }
     engine.pins.release(replicaId);
     throw error;
   }
+}
+
+const wantedName = (owner: Owner, { spec, slot }: DesiredReplica): string | undefined =>
+  owner.isolated ? undefined : dockerNameOf(spec, slot);
+
+/** The engine refuses a second container of a replica only while the first has the name with which it was created. */
+async function findRenamed(
+  { api, owner }: StartDependencies,
+  replica: DesiredReplica,
+): Promise<Inspection | undefined> {
+  if (wantedName(owner, replica) === undefined) return undefined;
+  const ofReplica = { [LABEL.replica]: formatReplicaId(replica) };
+  const all = await ownContainers(api, owner, AbortSignal.timeout(CALL_TIMEOUT_MS), ofReplica);
+  const found = all.find((one) => !isKeptStopped(one));
+  return found && (await inspect(api, found.Id));
 }
 
 function isOf(owner: Owner, replicaId: string, container: Inspection): boolean {

@@ -15,7 +15,7 @@ import { RecentIds } from './waiting.ts';
 const suffixOf = (id: string): string => `-stopped-${id.slice(0, 12)}`;
 
 /** One that a person has started again counts as a replica, so that reconciliation stops it. */
-export const isKeptStopped = ({ Id, Names, State }: ContainerSummary): boolean =>
+export const isKeptStopped = ({ Id, Names, State }: Pick<ContainerSummary, 'Id' | 'Names' | 'State'>): boolean =>
   !isRunning(State) && Names?.some((name) => name.endsWith(suffixOf(Id))) === true;
 
 interface Entry {

@@ -6,6 +6,7 @@ import { blockedHere } from '#core/master/slots.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { CONTAINER_NAME_VERSION } from '#model/container-name.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { whySharedTaskStays } from '#model/shared-volumes.ts';
 import { type NodeId, type TaskId, taskId, wallMs } from '#model/ids.ts';
@@ -60,7 +61,9 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
     });
   const state = ctx.driver.peer.state();
   const current = before ?? taskNamed(state, parsed.spec.name)?.spec;
-  const addressed = withDefaultPortAddress(state, parsed.spec, before, ctx.enginePortAddress);
+  const { containerName: _, ...unnamed } = parsed.spec;
+  const given = clusterSupports(state, CONTAINER_NAME_VERSION) ? parsed.spec : unnamed;
+  const addressed = withDefaultPortAddress(state, given, before, ctx.enginePortAddress);
   // An edit of a stored document gets no new default.
   const withPorts = before ? addressed : withDefaultLoopbackPorts(state, addressed, document, current);
   const withSocket = withDefaultSocketView(ctx.driver.peer, withPorts, current);

@@ -247,6 +247,16 @@ else {
         end.close();
       }));
 
+    test("a service's container has Compose's name, and a later agent does not start it a second time", () =>
+      using(async (runtime) => {
+        const replica = replicaFrom(spec(LOOP, { stack: 'named', service: 'web' }));
+        const { handle } = (await run(runtime, replica)).observed;
+        expect(await inspect(handle)).toMatchObject({ Name: '/named-web-1' });
+        const later = open();
+        onTestFinished(() => later.close());
+        expect((await run(later, replica)).observed.handle).toBe(handle);
+      }));
+
     test('what a replica that lost has written is set aside: stopped, out of the listing, and whole', () =>
       using(async (runtime) => {
         const replica = replicaFrom(spec('echo written > /file; echo ready; sleep 60'));

@@ -155,7 +155,7 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
           .filter((step) => !step.endsWith(' unchanged'))
           .sort();
       expect(await changes()).toEqual([
-        'shop-db update (expose, restart)',
+        'shop-db update (containerName, expose, restart)',
         'shop-proxy update (restart)',
         'shop-setup restart',
         'shop-web update (restart)',

@@ -76,13 +76,18 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         'edges\n7:8\n7:8',
       );
       expect(await sh('shop', 'task-org exec db cat /licence')).toBe('key');
-      const [, job] = /use: @daily root (.*)/.exec(plan) ?? [];
-      expect(await sh('.', `cat >job <<'END'\n${job}\nEND\nenv -i /bin/sh job || echo $?`)).toBe('row\nmore\n3');
+      expect(plan).not.toContain('/etc/cron.d/shop');
+      expect(await sh('.', "sed 's/@daily root //' /etc/cron.d/shop >job; env -i /bin/sh job || echo $?")).toBe(
+        'row\nmore\n3',
+      );
     });
 
     it('an old container, a dropped file and an edit are reported, with remedies that work', async () => {
-      await sh('shop', 'docker start shopdb; mkdir data/scan; echo invoice >data/scan/a; echo two >conf/a');
-      const [, stop = ''] = await untilStatus(/shopdb .*under Docker again.*\n.*machine: (.*)/);
+      await sh(
+        'shop',
+        'docker start shopdb-before-adopt; mkdir data/scan; echo invoice >data/scan/a; echo two >conf/a',
+      );
+      const [, stop = ''] = await untilStatus(/shopdb-before-adopt .*under Docker again.*\n.*machine: (.*)/);
       await untilStatus(/data\/scan changed.*\n.*adopt --changes shop/);
       expect(await sh('shop', 'task-org restart db')).toMatch(
         /(?=.*conf\/a is not applied)(?=.*data\/scan is not applied)/s,
@@ -101,10 +106,10 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     });
 
     it('--remove-originals keeps the files of a container, and a folder that has changed', async () => {
-      expect(await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y')).toContain(
-        '/etc/cron.d/shop:1 still uses Docker',
+      expect(await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y')).not.toContain(
+        '/etc/cron.d/shop',
       );
-      expect(await sh('shop', 'docker ps -aqf name=shopdb; cat shopdb.files-*/licence data/scan/a')).toBe(
+      expect(await sh('shop', 'docker ps -aqf name=shopdb-before-adopt; cat shopdb.files-*/licence data/scan/a')).toBe(
         'key\ninvoice',
       );
     });

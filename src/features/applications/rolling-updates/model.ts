@@ -75,6 +75,7 @@ const replicaFields = (spec: TaskSpec): object => ({
   replication: spec.replication !== undefined,
   noReplication: undefined,
   noBackup: undefined,
+  containerName: undefined,
   domains: undefined,
   expose: undefined,
   publishOn: undefined,

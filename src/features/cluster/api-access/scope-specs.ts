@@ -1,5 +1,6 @@
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
+import { dockerNameOf, hasContainerName } from '#model/container-name.ts';
 import { configuresRuntime, isTimeZoneBind } from '#model/host-access.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { isUnset } from '#model/json.ts';
@@ -64,6 +65,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   ports: unlessDeployed(({ scope, spec }) =>
     first(spec.ports, ({ hostIp }) =>
       hostIp !== undefined && specsOf(scope).some(({ address }) => address === hostIp) && `${hostIp} is a floating address`)),
+  containerName: unlessDeployed(containerNameProblem),
   macAddress: unlessDeployed(() => 'it could be that of another container'),
   priority: unlessDeployed(({ spec }) => spec.priority > 0 && 'above 0 it evicts other tasks'),
   oomScoreAdj: unlessDeployed(({ spec }) => (spec.oomScoreAdj ?? 0) < 0 && 'below 0 other tasks are killed first'),
@@ -198,6 +200,14 @@ function networkProblem(subject: Subject): ReturnType<Rule> {
         (what) => `the ${what} could capture traffic of others in the shared network ${network.name}`,
       ),
   );
+}
+
+/** The machine's scripts would send their commands and data to the wrong container. */
+function containerNameProblem({ scope, stack, spec: { containerName = '' } }: Subject): ReturnType<Rule> {
+  const hasName = (other: TaskSpec): boolean =>
+    dockerNameOf(other, 0) === containerName || hasContainerName(other, containerName);
+  const isTaken = specsOf(scope).some((other) => other.stack !== stack && hasName(other));
+  return isTaken && `${containerName} is a name of a service outside the stack`;
 }
 
 /** The fields of `spec` that their rules refuse. */

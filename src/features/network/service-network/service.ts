@@ -42,6 +42,8 @@ export interface NetworkService extends FeatureService {
   isRouted(slot: SlotKey): boolean;
   /** The ingress ports of the service network that this machine cannot open. */
   closedPorts(): Promise<readonly ClosedPort[]>;
+  /** Resolves once the engine's resolver no longer answers for the names of this machine's tasks. */
+  hideNames(): Promise<void>;
 }
 
 /** Why this peer leaves its machine's network alone, if it does. */
@@ -138,6 +140,7 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
         : undefined;
     },
     applyDeadlines: async () => reconciler?.applyDeadlines(),
+    hideNames: async () => reconciler?.syncHostnames(),
     closedPorts: async () => reconciler?.closedPorts() ?? [],
     routes: (app, api) => networkRoutes(app, api, directory, requireFreeRange, dockerNetworks),
     problems: () =>

@@ -10,10 +10,12 @@ const subject = {
   name: 'shop',
   directory: '/srv/shop',
   program: '/bin/T',
-  containers: [{ name: 'shopdb', service: 'db', task: 'shop-db' }],
+  containers: [
+    { name: 'shopdb', service: 'db', task: 'shop-db', keepsName: false },
+    { name: 'web', service: 'web', task: 'shop-web', keepsName: true },
+  ],
   data: [
-    { path: '/srv/shop/data', place: 'db:/data', inBackup: 'shop-db:volume/v' },
-    { path: '/srv/inbox', place: 'db:/in', isLive: true },
+    { path: '/srv/shop/data', dockerVolume: 'shop_data', place: 'db:/data', inBackup: 'shop-db:volume/v' },
     { path: '/var/lib/docker/volumes/shop_files/_data', dockerVolume: 'shop_files', place: 'db:/files' },
   ],
 };
@@ -43,6 +45,7 @@ it.each([
     'cd /srv/shop && docker compose exec -T db mysqldump -p x',
     'cd /srv/shop && /bin/T compose exec -T db mysqldump -p x',
   ],
+  ['docker restart web', '/bin/T restart shop-web'],
   ['docker-compose -p shop restart', '/bin/T compose -p shop restart'],
   ['docker compose -f /srv/shop/compose.yaml pull', '/bin/T compose -f /srv/shop/compose.yaml pull'],
 ])('replaces %s', (command, expected) => {
@@ -61,7 +64,7 @@ it.each([
   ['docker stop other; tar cf /b/a.tar /srv/shop/data', 'volume cp -a shop-db:volume/v/. DIR'],
   ['docker run --rm -v shop_files:/v busybox tar c /v', 'cp db:/files - >FILE.tar'],
   ['docker stop -t 5 shopdb other', 'task-org knows it as shop-db'],
-  ['docker stop other; tar cf /b/a.tar /srv/inbox', 'errors while its service is stopped'],
+  ['docker pause web', 'task-org knows it as shop-web'],
   ['docker inspect shopdb', 'task-org knows it as shop-db'],
 ])('explains %s', (command, note) => {
   expect(inCron(command)).toEqual([expect.objectContaining({ notes: [expect.stringContaining(note)] })]);
@@ -70,10 +73,11 @@ it.each([
 
 it.each([
   'docker exec shopdb2 true',
+  'docker exec -i web dump >/b/dump',
+  'docker logs web; docker cp web:/dump /b; docker inspect web',
   'docker exec other pg_dump shopdb',
   'systemctl reload shopdb',
   'tar czf /b/a.tgz -C /srv wiki',
-  'tar cf /b/a.tar /srv/inbox',
   'cd /srv/shop && docker compose -p wiki pull',
   'cd /srv && docker compose pull',
   'cd /srv/shop2 && docker compose pull',
@@ -140,7 +144,7 @@ it('follows a symbolic link to a folder', async () => {
   for (const name of ['etc', 'data']) mkdirSync(join(root, name));
   symlinkSync('data', join(root, 'link'));
   writeFileSync(join(root, 'etc/crontab'), `@daily root cp ${root}/link/*.pdf /b`);
-  const data = [{ path: join(root, 'data'), place: 'db:/data' }];
+  const data = [{ path: join(root, 'data'), dockerVolume: 'shop_data', place: 'db:/data' }];
   expect(adviseScripts(await withRealPaths(readHostScripts(root)), { ...subject, data })).toHaveLength(1);
 });
 

@@ -16,7 +16,10 @@ it.each([
   ['stop_grace_period: 2h', { stopGraceMs: 7_200_000 }],
   ['healthcheck: {test: ok, interval: 24h, retries: 5000}', { healthCheck: { intervalMs: 86_400_000, retries: 5000 } }],
   ['ports: ["0.0.0.0:80:81", "[::]:80:81"]', { ports: [{ host: 80, container: 81, mode: 'ingress' }] }],
-  ['container_name: front', { networks: [{ name: 'shop_default', aliases: ['front', 'web'] }] }],
+  [
+    'container_name: front',
+    { containerName: 'front', networks: [{ name: 'shop_default', aliases: ['front', 'web'] }] },
+  ],
   ['network_mode: host', { networks: [{ name: 'host' }] }],
   [
     'healthcheck: {test: ok}',

@@ -19,10 +19,15 @@ function linksFor(hostnames: string[]): string[] {
   return JSON.parse(JSON.stringify(config)).NetworkingConfig.EndpointsConfig.bridge.Links ?? [];
 }
 
-it('a new container gets a link for each host name on the bridge', () => {
-  const specs = [{ hostname: 'Db' }, {}, { hostname: 'vpn', networks: [{ name: 'host', aliases: [] }] }];
+it('a new container gets a link for each host name and container name on the bridge', () => {
+  const specs = [
+    { hostname: 'Db' },
+    { containerName: 'web' },
+    {},
+    { hostname: 'vpn', networks: [{ name: 'host', aliases: [] }] },
+  ];
   const hostnames = hostnamesOf(specs.map((fields) => ({ spec: taskSpec({ runtime: 'docker', ...fields }) })));
-  expect(hostnames).toEqual(['Db', 'db']);
+  expect(hostnames).toEqual(['Db', 'db', 'web']);
   expect(linksCover(linksFor(hostnames), hostnames)).toBe(true);
   expect(linksCover(linksFor(hostnames), ['cache'])).toBe(false);
 });

@@ -11,7 +11,7 @@ import { loadProjectTools } from '#features/applications/compose/client.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
 import { mountedHere, removeOriginal } from '#features/data/live-folders/client.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
-import { isRunning, listContainers, nameOf } from '../docker/inventory.ts';
+import { givenNameOf, isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
 import { readHostScripts } from '../plan/host-scripts.ts';
@@ -100,7 +100,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
         printWarnings([
           `the files that ${nameOf(info)} itself has at ${path} are first copied into ${project.directory}`,
         ]);
-    const containers = own.map((info) => ({ name: nameOf(info), service: '', task: '' }));
+    const containers = own.map((info) => ({ name: givenNameOf(info), service: '', task: '', keepsName: true }));
     const subject = { name, directory: project.directory, program: '', containers, data: [] };
     for (const { file, line, text } of adviseScripts(readHostScripts(), subject))
       printWarnings([`${file}:${line} still uses Docker for ${name}, and will fail or start it without data: ${text}`]);

@@ -1,4 +1,5 @@
 import { stringify } from 'yaml';
+import { nameBeforeAdoption } from '#adapters/docker/container-naming.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { isUnset } from '#model/json.ts';
 import { mountKeys, networkKeys, portsOf, type Resources } from './compose-resources.ts';
@@ -36,7 +37,7 @@ export function composeFileOf(
 
 function serviceKeys(source: Source, resources: Resources, replicas: number): Keys {
   const { project, service, container, containers } = source;
-  const name = container.Name.slice(1);
+  const name = nameBeforeAdoption(container.Name.slice(1));
   const isGenerated = replicas > 1 || name === `${project}-${service}-1`;
   const dependencies = (container.Config.Labels?.['com.docker.compose.depends_on'] ?? '')
     .split(',')

@@ -8,7 +8,7 @@ import { isWithin } from '#model/host-access.ts';
 import { readTar, type TarEntry } from '#services/archive/tar-reader.ts';
 import { unpackEntries } from '#services/archive/unpack.ts';
 import { engine, engineApi } from './containers.ts';
-import { nameOf } from './inventory.ts';
+import { givenNameOf, nameOf } from './inventory.ts';
 import type Docker from 'dockerode';
 import { MODE } from '#adapters/docker/container-access.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
@@ -135,7 +135,7 @@ export async function keepOwnFiles(
   for (const file of (await placesOf(info.Id, taken)).flatMap(({ files }) => files))
     for (let path = file; path !== '/'; path = posix.dirname(path)) wanted.add(printableOf(path));
   await mkdir(directory, { recursive: true });
-  const kept = await mkdtemp(join(directory, `${nameOf(info).slice(0, 60)}.files-`));
+  const kept = await mkdtemp(join(directory, `${givenNameOf(info).slice(0, 60)}.files-`));
   let bytes = 0;
   const accepts = ({ name, sizeBytes }: TarEntry): boolean => {
     // The engine's list has no way to spell a name that is not UTF-8.

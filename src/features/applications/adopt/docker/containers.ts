@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import type Docker from 'dockerode';
 import { syncDirectory } from '#adapters/data-dir/data-dir.ts';
+import { nameBeforeAdoption, renameIfFree, retiredName } from '#adapters/docker/container-naming.ts';
 import { dockerClient } from '#adapters/docker/docker-client.ts';
 import { EngineApi, EngineError, ignoreMissing } from '#adapters/docker/engine-api.ts';
 import { retry } from '#driver/retry.ts';
@@ -12,7 +13,7 @@ import type { DockerContainer } from '../schemas.ts';
 export const COMPOSE = 'com.docker.compose.';
 /** The engine ends a stop by itself, after the container's grace period. */
 const STOP_TIMEOUT_MS = 3600_000;
-/** A start is retried, because a stopped container may release its ports a moment later. */
+/** A start is retried, because a stopped container may release its name and ports a moment later. */
 const START_RETRY = { attempts: 20, pauseMs: 500 };
 
 let api: EngineApi | undefined;
@@ -43,7 +44,10 @@ async function setRestartPolicy(id: string, policy: Docker.HostRestartPolicy): P
   await syncDirectory(join(DockerRootDir, 'containers', id)).catch(ignoreEnoent);
 }
 
-/** Stops the containers wave by wave. Their restart policies are removed first, so that no container returns after a reboot. */
+/**
+ * Stops the containers wave by wave, and frees their names for the cluster's. Their restart policies are removed first, so that no
+ * container returns after a reboot.
+ */
 export async function retireContainers(
   waves: readonly (readonly DockerContainer[])[],
   beforeStop?: (id: string) => Promise<void>,
@@ -59,6 +63,7 @@ export async function retireContainers(
     );
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
+  for (const { id, name } of waves.flat()) await renameIfFree(engineApi(), id, retiredName(name));
 }
 
 /** Undoes a complete or partial `retireContainers`. Returns the engine's refusals, and throws if the engine does not answer. */
@@ -74,11 +79,26 @@ export async function resumeContainers(containers: readonly DockerContainer[]): 
       if (wasRunning) await container.start();
       if (restart.Name !== 'no') await setRestartPolicy(id, restart);
     };
-    const isRefusal = (error: unknown): error is EngineError => error instanceof EngineError;
-    await retry(() => resume().catch(ignoreMissing), { ...START_RETRY, retryIf: isRefusal }).catch((error: unknown) => {
-      if (!isRefusal(error)) throw error;
-      errors.push(`Docker cannot start ${name}: ${error.message}`);
-    });
+    const restoreName = async (): Promise<void> => {
+      const original = nameBeforeAdoption(name);
+      if ((await container.inspect()).Name !== `/${original}`) await container.rename({ name: original });
+    };
+    // The name is only a convenience, so the container starts without it too.
+    await refusalOf(restoreName);
+    const refusal = await refusalOf(resume);
+    if (refusal !== undefined) errors.push(`Docker cannot start ${name}: ${refusal.message}`);
   }
   return errors;
+}
+
+/** Repeats a step while the engine refuses it, and returns the last refusal. A container that is gone needs no step. */
+async function refusalOf(step: () => Promise<void>): Promise<EngineError | undefined> {
+  const isRefusal = (error: unknown): error is EngineError => error instanceof EngineError;
+  try {
+    await retry(() => step().catch(ignoreMissing), { ...START_RETRY, retryIf: isRefusal });
+    return undefined;
+  } catch (error) {
+    if (isRefusal(error)) return error;
+    throw error;
+  }
 }

@@ -1,4 +1,5 @@
 import type Docker from 'dockerode';
+import { listedName, nameBeforeAdoption } from '#adapters/docker/container-naming.ts';
 import { ignoreEngineError, ignoreMissing } from '#adapters/docker/engine-api.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { COMPOSE, engine, engineApi, isOurs } from './containers.ts';
@@ -21,8 +22,10 @@ export const projectOf = (info: Docker.ContainerInfo): string | undefined =>
   isOurs(info) || ['oneoff', 'container-number'].some((key) => info.Labels?.[`${COMPOSE}${key}`] !== undefined)
     ? info.Labels[`${COMPOSE}project`]
     : undefined;
-export const nameOf = ({ Names, Id }: Pick<Docker.ContainerInfo, 'Id' | 'Names'>): string =>
-  Names.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id;
+export const nameOf = listedName;
+/** The name that its owner gave it, which an adoption passes on to the cluster's container. */
+export const givenNameOf = (info: Pick<Docker.ContainerInfo, 'Id' | 'Names'>): string =>
+  nameBeforeAdoption(nameOf(info));
 export const isRunning = ({ State }: Docker.ContainerInfo): boolean =>
   ['running', 'paused', 'restarting'].includes(State);
 

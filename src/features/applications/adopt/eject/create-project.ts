@@ -9,10 +9,10 @@ import { expectUnused } from '#features/data/project-volumes/client.ts';
 import { keepOwnFiles } from '../docker/container-files.ts';
 import { engine, isOurs } from '../docker/containers.ts';
 import { isAnonymous } from '../docker/inspection.ts';
-import { isRunning, isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
+import { givenNameOf, isRunning, isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { arrange, type Place, placeOfPath, placeOfVolume, timestampForNames } from './destinations.ts';
-import { containersOf, runCompose } from './docker-project.ts';
+import { containersOf, releaseNames, runCompose } from './docker-project.ts';
 import type { EjectPlan } from './plan.ts';
 import type { EjectMove } from './schemas.ts';
 
@@ -26,7 +26,9 @@ export async function findOldContainers({ name, services }: Project, self: strin
   const isLeftover = (one: Docker.ContainerInfo): boolean =>
     isBranch(one) || (one.Labels[LABEL.node] !== self && !isRunning(one));
   const isInTheWay = (one: Docker.ContainerInfo): boolean =>
-    isOurs(one) ? projectOf(one) === name && isLeftover(one) : !isServiceOf(name, one) && names.includes(nameOf(one));
+    isOurs(one)
+      ? projectOf(one) === name && isLeftover(one)
+      : !isServiceOf(name, one) && names.includes(givenNameOf(one));
   const old = [...own, ...(await listContainers()).filter(isInTheWay)];
   const running = old.filter(isRunning).map(nameOf);
   if (running.length > 0)
@@ -69,7 +71,8 @@ export async function createProject(
   // Docker may refuse a bind whose source is missing.
   for (const { destination } of places.filter(({ isNew }) => isNew)) await mkdir(destination, { recursive: true });
   for (const old of await findOldContainers(project, plan.self)) {
-    const [name, container] = [nameOf(old), engine().getContainer(old.Id)];
+    const name = givenNameOf(old);
+    const container = engine().getContainer(old.Id);
     if (isServiceOf(project.name, old) || isOurs(old)) {
       await keepOwnFiles(old, project.directory, say);
       await container.remove();
@@ -84,6 +87,7 @@ export async function createProject(
   const known = new Set((await engine().listVolumes()).Volumes?.map(({ Name }) => Name));
   for (const { external, name = '' } of Object.values(project.model.volumes ?? {}))
     if (external && !known.has(name)) await engine().createVolume({ Name: name });
+  await releaseNames(project.name);
   say("creating Docker's containers");
   await runCompose(begun.compose, ['create', '--no-build', '--pull', 'missing'], signal);
   const containers = await containersOf(project.name, begun.services);

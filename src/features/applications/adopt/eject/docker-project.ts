@@ -1,11 +1,13 @@
 import type Docker from 'dockerode';
+import { EJECTING_SUFFIX, renameIfFree } from '#adapters/docker/container-naming.ts';
+import { isKeptStopped } from '#adapters/docker/stopped-containers.ts';
 import { listenError } from '#adapters/host/listen-error.ts';
 import { runProgram, tryProgram } from '#adapters/process/run-program.ts';
 import { isTunnelImage } from '#core/state/exposure.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { hasErrno, TaskOrgError } from '#model/errors.ts';
 import { isLanDriver } from '#features/network/service-network/model.ts';
-import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
+import { COMPOSE, engine, engineApi, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, listContainers, nameOf, projectOf, usesNetworkOf } from '../docker/inventory.ts';
 import { closePorts, publishedPorts } from './closed-ports.ts';
 import type { EjectMove } from './schemas.ts';
@@ -58,6 +60,20 @@ export const containersOf = async (stack: string, services: readonly string[]): 
 
 export const inspectContainers = async (stack: string, { services }: EjectMove): Promise<Container[]> =>
   await Promise.all((await containersOf(stack, services)).map(({ Id }) => engine().getContainer(Id).inspect()));
+
+const replicasOf = async (stack: string): Promise<Docker.ContainerInfo[]> =>
+  (await listContainers()).filter((one) => isOurs(one) && projectOf(one) === stack && !isKeptStopped(one));
+
+/** Compose needs the names of the cluster's containers, which still run. */
+export async function releaseNames(stack: string): Promise<void> {
+  for (const name of (await replicasOf(stack)).map(nameOf))
+    if (!name.startsWith('taskorg-')) await renameIfFree(engineApi(), name, `${name}${EJECTING_SUFFIX}`);
+}
+
+export async function restoreNames(stack: string): Promise<void> {
+  for (const name of (await replicasOf(stack)).map(nameOf))
+    if (name.endsWith(EJECTING_SUFFIX)) await renameIfFree(engineApi(), name, name.slice(0, -EJECTING_SUFFIX.length));
+}
 
 export const hasStarted = ({ State }: Container): boolean => Date.parse(State.StartedAt) > 0;
 

@@ -5,7 +5,14 @@ import { listContainers } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { mountSharedFolder } from '../moves/shared-folder.ts';
 import { arePortsClosed, openPorts } from './closed-ports.ts';
-import { hasStarted, inspectContainers, lanNetworks, startProject, wasExposed } from './docker-project.ts';
+import {
+  hasStarted,
+  inspectContainers,
+  lanNetworks,
+  restoreNames,
+  startProject,
+  wasExposed,
+} from './docker-project.ts';
 import { restoreFolders } from './live-folders.ts';
 import type { EjectMove, EjectOutcome } from './schemas.ts';
 import { moveFiles } from './switch-files.ts';
@@ -69,6 +76,7 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     await engine()
       .getContainer(Id)
       .remove({ force: true, v: move.step === 'copying' });
+  await restoreNames(stack);
   await openPorts(stack);
   if (isEjected) {
     await end('failed');

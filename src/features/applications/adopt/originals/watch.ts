@@ -14,7 +14,7 @@ import { requestFor } from '#features/data/live-folders/client.ts';
 import type { MountRequest } from '#features/data/live-folders/model.ts';
 import { bindVolume, isAdoptedSeed } from '#features/data/project-volumes/document.ts';
 import { COMPOSE, isOurs } from '../docker/containers.ts';
-import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
+import { givenNameOf, isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { OriginalsList } from '../schemas.ts';
 import { type Originals, pathsOfContainers, readOriginals, writeOriginals } from './record.ts';
 
@@ -47,7 +47,7 @@ function copiedPaths({ specs, originals }: Adopted): Originals['paths'] {
 }
 
 const isOldContainer = ({ stack, specs, originals }: Adopted, info: Docker.ContainerInfo): boolean =>
-  originals.containers.includes(nameOf(info)) ||
+  originals.containers.includes(givenNameOf(info)) ||
   (isServiceOf(stack, info) && specs.some(({ service }) => service === info.Labels[`${COMPOSE}service`]));
 
 export class OriginalsWatch {

@@ -9,7 +9,7 @@ import { type LoadOptions, loadProjectTools } from '#features/applications/compo
 import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { composeFileOf } from '../docker/compose-file.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
-import { inspectAll, isServiceOf, nameOf, projectOf, type ServiceContainer } from '../docker/inventory.ts';
+import { givenNameOf, inspectAll, isServiceOf, nameOf, projectOf, type ServiceContainer } from '../docker/inventory.ts';
 
 // Finds a project's files and containers, given its name or the working directory.
 
@@ -45,7 +45,9 @@ export async function findProject(
   const own = all.filter((info) => isServiceOf(name, info));
   if (own.length > 0) return await withFiles(name, own, files);
   const single = all.find(
-    (info) => !isOurs(info) && (nameOf(info) === name || (name.length >= 12 && info.Id.startsWith(name))),
+    (info) =>
+      !isOurs(info) &&
+      ([nameOf(info), givenNameOf(info)].includes(name) || (name.length >= 12 && info.Id.startsWith(name))),
   );
   if (single !== undefined && wanted !== undefined) {
     const project = projectOf(single);
@@ -53,7 +55,7 @@ export async function findProject(
       throw new TaskOrgError('invalid_input', `${name} is a container of the project ${project}`, {
         hint: `task-org adopt ${quoteWord(project)}`,
       });
-    const own = asName(nameOf(single));
+    const own = asName(givenNameOf(single));
     return await withGeneratedFile(own, await inspectAll([single], own), files);
   }
   // After `docker compose down` only the folder and the volumes are left.

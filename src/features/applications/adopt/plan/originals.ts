@@ -1,3 +1,4 @@
+import { nameBeforeAdoption } from '#adapters/docker/container-naming.ts';
 import { ignoreEnoent } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { mountPoints } from '#storage/snapshots/live-comparison.ts';
@@ -19,7 +20,7 @@ export async function recordOriginals(dataDir: string, plan: Plan, attempt: stri
   for (const { path, volume } of prepared.draft.holdings)
     if (path !== undefined && !paths.some((one) => one.volume === volume))
       paths.push({ path: await realPathOf(path), volume });
-  const containers = plan.containers.map(({ container }) => container.Name.slice(1));
+  const containers = plan.containers.map(({ container }) => nameBeforeAdoption(container.Name.slice(1)));
   const copiedAt = Date.now();
   await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt });
   return copiedAt;

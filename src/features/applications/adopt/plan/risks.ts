@@ -1,3 +1,5 @@
+import { nameBeforeAdoption } from '#adapters/docker/container-naming.ts';
+import { dockerNameOf } from '#model/container-name.ts';
 import { sqliteFiles } from '#model/databases.ts';
 import { overlaps } from '#model/host-paths.ts';
 import { formatBytes } from '#model/human-units.ts';
@@ -13,6 +15,7 @@ import { absentDisks } from '../eject/disks.ts';
 import { takenFrom } from './copies.ts';
 import { flushSetting } from './flushing.ts';
 import { readHostScripts, withRealPaths } from './host-scripts.ts';
+import { COMPOSE } from '../docker/containers.ts';
 import type { Plan } from './plan.ts';
 import { adviseScripts, type ScriptAdvice } from './script-advice.ts';
 
@@ -145,10 +148,11 @@ function describeSharing({ copies, others }: Plan): string[] {
 
 /** `program` is the command with which scripts call task-org. */
 export async function scriptsOf(plan: Plan, program: string): Promise<ScriptAdvice[]> {
-  const { name, containers, copies, fates, prepared, request } = plan;
+  const { name, containers, copies, prepared, request } = plan;
   const specs = prepared.draft.tasks.map(({ spec }) => spec);
   const data = copies.flatMap(({ source: path, task, volume, dockerVolume }) => {
-    const bind = fates.find((one) => one.bind.realPath === path)?.bind;
+    // A folder goes on showing the present files.
+    if (path === undefined || dockerVolume === undefined) return [];
     const [place = 'SERVICE:PATH'] = specs.flatMap(({ service, volumes }) =>
       volumes.flatMap((one) =>
         service && one.name === volume && (one.subPath ?? SEED_CONTENT) === SEED_CONTENT
@@ -156,19 +160,20 @@ export async function scriptsOf(plan: Plan, program: string): Promise<ScriptAdvi
           : [],
       ),
     );
-    if (path === undefined) return [];
-    return [...new Set([bind?.path ?? path, path])].map((one) => ({
-      path: one,
+    return {
+      path,
       dockerVolume,
       place,
-      inBackup: `${task}:volume/${volume}${dockerVolume ? '' : `/${SEED_CONTENT}`}`,
+      inBackup: `${task}:volume/${volume}`,
       isStopped: request.keepStopped?.includes(task) === true,
-      isLive: bind?.chosen === 'live',
-    }));
+    };
   });
   const named = containers.flatMap(({ service, container }) => {
-    const task = specs.find((one) => one.service === service)?.name;
-    return task === undefined ? [] : { name: container.Name.slice(1), service, task };
+    const spec = specs.find((one) => one.service === service);
+    if (spec === undefined) return [];
+    const given = nameBeforeAdoption(container.Name.slice(1));
+    const slot = Number(container.Config.Labels[`${COMPOSE}container-number`] ?? 1) - 1;
+    return { name: given, service, task: spec.name, keepsName: dockerNameOf(spec, slot) === given };
   });
   return adviseScripts(await withRealPaths(readHostScripts()), {
     name,

@@ -12,6 +12,8 @@ const EXEC_OPTIONS = /^(\s+((-[dit]*[euw]|--env|--env-file|--user|--workdir)\s+(
 const NO_PATHS =
   /^([\d*,/-]+\s+){3}\S+\s+\S+|\b(cd|for \w+ in)\s[^;&|]+|(docker(-compose)?|task-org)(?!\s+run)\s[^;&|<>]*/g;
 const STATE_VERBS = ['restart', 'start', 'stop'];
+/** The peer would undo these, or not know of them. Any other verb works on the cluster's container as it did on Docker's. */
+const CONTROL_VERBS = [...STATE_VERBS, 'kill', 'pause', 'unpause', 'rm', 'update'];
 /** These paths are ignored, because too many scripts name them for other reasons. */
 const COMMON = ['/', '/*', '/tmp', '/var', '/var/lib'];
 
@@ -20,16 +22,21 @@ export interface ScriptSubject {
   readonly directory: string;
   /** How to call task-org. */
   readonly program: string;
-  readonly containers: readonly { readonly name: string; readonly service: string; readonly task: string }[];
-  /** The folders and Docker volumes that are no longer used. `place` is `SERVICE:PATH`. */
+  readonly containers: readonly {
+    readonly name: string;
+    readonly service: string;
+    readonly task: string;
+    /** The cluster's container gets this name. */
+    readonly keepsName: boolean;
+  }[];
+  /** The Docker volumes that are no longer used. `place` is `SERVICE:PATH`. */
   readonly data: readonly {
     readonly path: string;
-    readonly dockerVolume?: string | undefined;
+    readonly dockerVolume: string;
     readonly place: string;
     /** The data's place in the backups, as the `TASK:PATH` that `volume cp` takes. */
     readonly inBackup?: string;
     readonly isStopped?: boolean;
-    readonly isLive?: boolean;
   }[];
 }
 
@@ -69,9 +76,7 @@ export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSub
     if (isCompose) replacement = replacement.replaceAll(COMPOSE, () => `${subject.program} compose`);
     if (isCompose && (directories.length > 1 || /[*$]/.test(directories[0] ?? '')))
       notes.push('it visits several folders, so change it only once all their projects are adopted');
-    // A live folder goes on working, except while its service is stopped.
-    const data = subject.data.filter(({ isLive }) => !isLive || stopping.has(file));
-    notes.push(...describeData(text.replace(NO_PATHS, ''), line, { ...subject, data }, stopping.has(file)));
+    notes.push(...describeData(text.replace(NO_PATHS, ''), line, subject, stopping.has(file)));
     if (replacement === text && notes.length === 0) return [];
     return { file, line: number, text, notes, ...(replacement !== text && { replacement }) };
   });
@@ -111,6 +116,7 @@ function replaceDocker(
     const operands = rest.slice(at).match(operand) ?? [];
     const own = operands.filter((word) => named(word) || (isCompose && /^"?\$\(/.test(word)));
     if (own.length === 0) return call;
+    if (!CONTROL_VERBS.includes(verb) && own.every((word) => named(word)?.keepsName)) return call;
     const renamed = (to: 'task' | 'service'): string =>
       rest.slice(0, at) +
       rest.slice(at).replace(operand, (word) => word.replace(named(word)?.name ?? '', named(word)?.[to] ?? ''));
@@ -119,7 +125,7 @@ function replaceDocker(
     if (verb === 'exec' || verb === 'logs' || (STATE_VERBS.includes(verb) && own.length === operands.length))
       return `${program} ${verb}${renamed('task')}`;
     notes.push(
-      `it would act on the old container; task-org knows it as ${named(own[0] ?? '')?.task ?? `a task of ${name}`}`,
+      `the cluster manages this container now; task-org knows it as ${named(own[0] ?? '')?.task ?? `a task of ${name}`}`,
     );
     return call;
   });
@@ -136,7 +142,7 @@ function pathsUsed(text: string, line: ScriptLine): string[] {
   return [...pathsIn(first, line), ...moved].filter((path) => !COMMON.includes(path));
 }
 
-/** Returns a note for each adopted folder or volume that the line uses. `stops` is true if the script stops containers. */
+/** Returns a note for each adopted volume that the line uses. `stops` is true if the script stops containers. */
 function describeData(
   text: string,
   line: ScriptLine,
@@ -146,21 +152,18 @@ function describeData(
   const paths = pathsUsed(text, line);
   const volumes = text.includes('docker') ? wordsIn(text, line.variables) : [];
   const used = data.filter(
-    ({ path, dockerVolume = '' }) => volumes.includes(dockerVolume) || paths.some((one) => overlapsPattern(one, path)),
+    ({ path, dockerVolume }) => volumes.includes(dockerVolume) || paths.some((one) => overlapsPattern(one, path)),
   );
-  return [...new Map(used.map((one) => [one.place, one])).values()].map(
-    ({ path, place, inBackup, isStopped, isLive }) => {
-      if (isLive) return `${path} is a live folder, which gives errors while its service is stopped`;
-      // The line may be about one directory in the folder.
-      const [only = '', ...others] = paths.filter((one) => overlapsPattern(one, path));
-      const isPart = others.length === 0 && only.startsWith(`${path}/`) && !/[*?$%]/.test(only);
-      const below = isPart ? only.slice(path.length) : '';
-      const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place + below)];
-      const stopped =
-        inBackup && (stops || isStopped)
-          ? `; while the service is stopped, read them with ${program} volume cp -a ${quoteWord(`${inBackup}/.`)} DIR`
-          : '';
-      return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}${stopped}`;
-    },
-  );
+  return [...new Map(used.map((one) => [one.place, one])).values()].map(({ path, place, inBackup, isStopped }) => {
+    // The line may be about one directory in the folder.
+    const [only = '', ...others] = paths.filter((one) => overlapsPattern(one, path));
+    const isPart = others.length === 0 && only.startsWith(`${path}/`) && !/[*?$%]/.test(only);
+    const below = isPart ? only.slice(path.length) : '';
+    const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place + below)];
+    const stopped =
+      inBackup && (stops || isStopped)
+        ? `; while the service is stopped, read them with ${program} volume cp -a ${quoteWord(`${inBackup}/.`)} DIR`
+        : '';
+    return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}${stopped}`;
+  });
 }

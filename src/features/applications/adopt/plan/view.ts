@@ -65,7 +65,7 @@ export async function viewPlan(plan: Plan, program: string) {
     /** The entries of `differences` that lose or break something. */
     risks,
     scripts: await scriptsOf(plan, program),
-    differences: [...risks, ...(await differencesOf(plan, program))],
+    differences: [...risks, ...(await differencesOf(plan))],
   };
 }
 
@@ -203,23 +203,16 @@ export const foldByKey = (lines: Iterable<string>): string[] =>
     same.length > 3 ? `${same[0]}; likewise in ${same.length - 1} more places` : same,
   );
 
-async function differencesOf(plan: Plan, program: string): Promise<string[]> {
+async function differencesOf(plan: Plan): Promise<string[]> {
   const { describeNotices } = await loadProjectTools();
-  const { prepared, containers, fates, machines } = plan;
+  const { prepared, fates, machines } = plan;
   const { project, draft } = prepared;
   const specs = draft.tasks.map(({ spec }) => spec);
   const folders = fates.filter(({ as }) => as === 'replicated').map(({ bind }) => bind);
-  const example = containers.find(({ container }) => container.State.Running) ?? containers[0];
-  const task = specs.find(({ service }) => service === example?.service)?.name;
   const hasData = draft.holdings.some(({ backedUp }) => backedUp);
   return [
     `use ${await composeCommand(plan)} in place of docker compose, which would start it on old data`,
     'check your other jobs yourself: adopt finds only the names and paths that are written in cron jobs, units and their scripts',
-    ...(example && task
-      ? [
-          `the containers get other names: in place of docker exec ${example.container.Name.slice(1)}, scripts use ${program} exec ${task}`,
-        ]
-      : []),
     ...about(
       folders.map(({ storedAs }) => shown(storedAs)),
       'goes on showing the present files, wherever its service runs; deleting them there deletes the data',

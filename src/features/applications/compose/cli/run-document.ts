@@ -120,6 +120,7 @@ export function oneOffDocument(document: Fields, service: Service, options: OneO
     networks: networks?.map((one) => (typeof one === 'string' ? one : attachment(one))),
     volumes: volumes.filter(({ path }) => !isTemporary(path)),
     macAddress: undefined,
+    containerName: undefined,
     replicas: 1,
     restart: 'no',
     backup: 'off',

@@ -24,7 +24,7 @@ export const usersOf = (state: ClusterState, holder: TaskRecord): TaskRecord[] =
 /** Keeps what decides placement, data and backups, and the references that keep secrets and images in use. */
 export function volumesOnlySpec(spec: TaskSpec): TaskSpec {
   const { service: _, healthCheck: _check, dependsOn: _order, address: _address, allGpus: _gpus, ...kept } = spec;
-  const { cpuset: _cores, reservations: _reserved, macAddress: _mac, ...rest } = kept;
+  const { cpuset: _cores, reservations: _reserved, macAddress: _mac, containerName: _name, ...rest } = kept;
   return {
     ...rest,
     volumesOnly: true,

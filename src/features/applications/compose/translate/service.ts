@@ -19,6 +19,7 @@ export const SAME_MEANING = [
   'cap_add',
   'cap_drop',
   'cgroup_parent',
+  'container_name',
   'cpu_rt_period',
   'cpu_rt_runtime',
   'cpu_shares',

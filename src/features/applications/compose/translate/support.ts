@@ -43,7 +43,7 @@ const ONE_INTERFACE = 'a container has one interface, eth0, for all its networks
 
 const SERVICE: Rule = {
   ...works(SAME_MEANING.join(' ')),
-  ...works(`attach command configs container_name cpus cpuset depends_on devices entrypoint environment expose healthcheck image
+  ...works(`attach command configs cpus cpuset depends_on devices entrypoint environment expose healthcheck image
     label_file labels links mem_limit mem_reservation network_mode oom_score_adj pids_limit platform profiles restart
     scale secrets stop_grace_period tmpfs volumes_from working_dir`),
   ...works('blkio_config cpu_period cpu_quota gpus mem_swappiness memswap_limit runtime security_opt'),

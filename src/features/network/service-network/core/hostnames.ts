@@ -2,17 +2,17 @@ import { networkMode } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { deleteTableScript } from './ruleset.ts';
 
-// The engine's resolver answers for every host name on the shared bridge. README.md says how it is kept from doing so.
+// The engine's resolver answers for every host name and container name on the shared bridge. README.md says how it is kept from doing so.
 
 const ENGINE_RESOLVER = '127.0.0.11';
 const TABLE = 'taskorg_dns';
 
-/** The host names that these tasks register with the engine. Each is also given in lower case, because links match exactly. */
+/** The host names and container names that these tasks give the engine. Each is also listed in lower case, because links match exactly. */
 export function hostnamesOf(tasks: Iterable<{ readonly spec: TaskSpec }>): string[] {
   const names = new Set<string>();
   for (const { spec } of tasks)
-    if (spec.hostname !== undefined && networkMode(spec) === 'bridge')
-      names.add(spec.hostname).add(spec.hostname.toLowerCase());
+    for (const name of [spec.hostname, spec.containerName])
+      if (name !== undefined && networkMode(spec) === 'bridge') names.add(name).add(name.toLowerCase());
   return [...names];
 }
 

@@ -208,7 +208,9 @@ export class Reconciler {
     if (topology !== undefined && bridge !== undefined) {
       const address = this.#allocate(topology.subnet, [...bridge.containers.keys()]);
       this.#addresses.reserve(replica, address, this.#ctx.clock.mono());
-      const applied = this.#syncRules().then(() => (spec.hostname === undefined ? undefined : this.#syncHostnames()));
+      const applied = this.#syncRules().then(() =>
+        hostnamesOf([replica]).length > 0 ? this.syncHostnames() : undefined,
+      );
       // While rules can be applied, the container is created meanwhile.
       if (beforeRun === undefined || !this.#hasAppliedRules || this.#rulesError !== undefined) await applied;
       else
@@ -342,13 +344,13 @@ export class Reconciler {
     }
     this.#save().catch((error: unknown) => this.#ctx.log.debug({ error: messageOf(error) }, 'network view not saved'));
     this.#reportProblems();
-    void this.#syncHostnames();
+    void this.syncHostnames();
     if (this.#hasAppliedRules)
       void this.#bridgePorts.sync(this.#localReplicas().flatMap(({ address }) => address ?? []));
   });
 
   /** Has its own queue, because it asks the engine. */
-  readonly #syncHostnames = coalesce(async () => {
+  readonly syncHostnames = coalesce(async () => {
     const topology = this.#topology();
     if (this.#isStopped || topology === undefined) return;
     const { driver, transport } = this.#ctx;

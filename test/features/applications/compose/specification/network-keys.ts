@@ -16,7 +16,9 @@ const attached = (keys: string): string => `networks: {default: {${keys}}}`;
 
 const NAMES: Account[] = [
   configField('hostname', 'front', { Hostname: 'front' }),
-  asDocker('container_name', 'container_name: front', { spec: { networks: [{ aliases: ['front', 'web'] }] } }),
+  asDocker('container_name', 'container_name: front', {
+    spec: { containerName: 'front', networks: [{ aliases: ['front', 'web'] }] },
+  }),
   asDocker('networks.*.aliases', attached('aliases: [front]'), { spec: { networks: [{ aliases: ['front', 'web'] }] } }),
   hostField('dns', '192.0.2.1', { Dns: ['192.0.2.1'] }),
   hostField('dns_opt', '[ndots:2]', { DnsOptions: ['ndots:2'] }),
