@@ -41,7 +41,9 @@ const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/
 /** Named one by one, because users keep files of their own in the data directory. */
 const PEER_FILES =
   `bind-cover bind-homes.json caddy git-clones view mounts upgrade reserve fetched-images.json known-addresses.json known-addresses.json.tmp join-request join-error duplicate-identity peer.log peer.log.1
-  api.port api.sock net.sock view.sock volumes.sock live.sock folders.sock live-folders.json moves run`.split(/\s+/);
+  api.port api.sock net.sock view.sock volumes.sock live.sock folders.sock live-folders.json synced-folders moves run`.split(
+    /\s+/,
+  );
 
 /** Removes what the finders find, in their order, and looks again. Returns what is still there, or could not be checked. */
 export async function sweep(finders: readonly Finder[], stepMs = STEP_MS): Promise<string[]> {

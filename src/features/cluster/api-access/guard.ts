@@ -38,8 +38,8 @@ const SECURITY_HEADERS = new Map([
   ['cross-origin-resource-policy', 'same-origin'],
   ['cache-control', 'no-store'],
 ]);
-/** These change nothing, and one export makes hundreds. */
-const TRANSFERS = new Set(['/v1/nodes/:node/stream', '/v1/nodes/:node/direct']);
+/** These only move data on behalf of another command, and one export makes hundreds. */
+const TRANSFERS = new Set(['/v1/nodes/:node/stream', '/v1/nodes/:node/direct', '/v1/live-folders/flush']);
 const ANONYMOUS_BODY_MS = 10_000;
 const RECHECK_MS = 1000;
 const SOCKET_OWNER: Principal = { name: LOCAL_USER, role: 'admin', expiresAt: null };

@@ -3,9 +3,10 @@ import { basename, dirname, join } from 'node:path';
 
 // Recognizes single files of databases. The file server loads this, so it imports nothing else.
 
-const SQLITE = Buffer.from('SQLite format 3\0');
+export const SQLITE = Buffer.from('SQLite format 3\0');
 /** Files of SQLite, PostgreSQL, MySQL, MongoDB, Redis, LMDB, LevelDB and their like. */
-export const NAMES = /\.(db|sqlite3?|rdb|aof|mdb|ibd|wt|bolt)$|^(PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+)$/;
+export const NAMES =
+  /(?<!^Thumbs)\.(db|sqlite3?|rdb|aof|mdb|ibd|wt|bolt)$|^(PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+)$/;
 
 /** Returns byte 18 of an SQLite header: 1 with a rollback journal, 2 with a write-ahead log. Returns undefined for other files. */
 export function sqliteVersion(path: string): number | undefined {

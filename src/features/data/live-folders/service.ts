@@ -7,6 +7,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { type CheckResult, ORIGINAL_FAULTS } from '#model/machine-faults.ts';
 import { shortList } from '#model/short-list.ts';
 import type { ApiContext } from '#services/api/context.ts';
+import { findTaskOrContainer } from '#services/api/find-task.ts';
 import { route } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
 import type { FeatureService, Leftover } from '#services/feature-service.ts';
@@ -26,6 +27,8 @@ import {
 import type { GuardDeps } from './service/deletions.ts';
 import type { Folders } from './service/folders.ts';
 import { readFolders } from './service/list-file.ts';
+import { FlushRequest, METHOD_SYNC } from './sync/model.ts';
+import { SyncProcess } from './sync/sync-process.ts';
 import type { SourceDeps } from './service/source.ts';
 
 const CHECK_MS = 10_000;
@@ -64,9 +67,10 @@ async function checkFolders(folders: Folders): Promise<CheckResult> {
 /** Shows directories of tasks' volumes at paths of this machine. See README.md. */
 export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps & GuardDeps): FeatureService {
   let folders: Promise<Folders> | undefined;
+  const syncProcess = new SyncProcess(ctx.dataDir);
   const started = Promise.withResolvers<ApiContext>();
   const open = (api: ApiContext): Promise<Folders> =>
-    (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, sources)));
+    (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, sources, syncProcess)));
   const list = async () => ({ items: (await folders)?.list() ?? [] });
   return {
     checks: [
@@ -76,7 +80,17 @@ export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps
         raiseAfterMs: 0,
         run: async () => (folders === undefined ? 'healthy' : await checkFolders(await folders)),
       },
+      {
+        kind: 'synced-folders',
+        everyMs: CHECK_MS,
+        raiseAfterMs: 0,
+        run: async () => (await folders)?.synced.check() ?? 'healthy',
+      },
     ],
+    beforeCommand: async ({ spec: { stack } }) => {
+      const errors = stack === undefined ? undefined : await (await folders)?.synced.flush(stack, false);
+      return errors?.map(({ message }) => message) ?? [];
+    },
     // A container that binds a directory above a live folder must not start before that is mounted.
     preStart: async (replica) => {
       if (replica.spec.binds !== undefined && existsSync(join(ctx.dataDir, FILES.list)))
@@ -109,6 +123,18 @@ export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps
           return await (await open(api)).mount(request.body).then(list);
         },
       );
+      app.post(
+        '/live-folders/flush',
+        route('admin', "Wait until a stack's synchronized folders agree with their volumes", answer, {
+          body: FlushRequest,
+        }),
+        async ({ body: { stack, task, fill = false } }) => {
+          const name = task === undefined ? stack : findTaskOrContainer(ctx.driver.peer, task).spec.stack;
+          const [error] = (name !== undefined && (await (await folders)?.synced.flush(name, fill))) || [];
+          if (error !== undefined) throw error;
+          return await list();
+        },
+      );
       app.delete(
         '/live-folders',
         route('admin', 'Unmount a live folder', Unmounted, { querystring: UnmountQuery }),
@@ -126,10 +152,15 @@ export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps
         },
       );
     },
-    onStream: (from, method, ...rest) =>
-      method === METHOD_SERVE
-        ? import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, sources, from, ...rest))
-        : undefined,
+    onStream: (from, method, ...rest) => {
+      if (method === METHOD_SERVE)
+        return import('./service/serve.ts').then(({ serveFolder }) => serveFolder(ctx, sources, from, ...rest));
+      if (method !== METHOD_SYNC) return undefined;
+      const [, stream, signal] = rest;
+      return import('./sync/serve.ts').then(({ serveVolumes }) =>
+        serveVolumes(ctx, sources, syncProcess, stream, signal),
+      );
+    },
     start: async (api) => {
       started.resolve(api);
       if (existsSync(join(ctx.dataDir, FILES.list))) await open(api);
@@ -137,7 +168,10 @@ export function createLiveFolderService(ctx: FeatureContext, sources: SourceDeps
     onRemoved: async () => {
       for (const { directory } of (await list()).items) await (await folders)?.unmount(directory);
     },
-    stop: async () => (await folders)?.stop(),
+    stop: async () => {
+      (await folders)?.stop();
+      syncProcess.stop();
+    },
   };
 }
 

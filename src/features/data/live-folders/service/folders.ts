@@ -30,6 +30,8 @@ import {
   type MountRequest,
   type MountStatus,
 } from '../model.ts';
+import type { SyncProcess } from '../sync/sync-process.ts';
+import { SyncedFolders } from '../sync/synced-folders.ts';
 import { keepBootUnit } from './boot-unit.ts';
 import { DeletionGuard, type GuardDeps } from './deletions.ts';
 import { readFolders } from './list-file.ts';
@@ -56,6 +58,7 @@ interface Entry {
 
 /** Keeps each live folder of this machine mounted, and connected to the machine that runs its task. */
 export class Folders {
+  readonly synced: SyncedFolders;
   readonly #ctx: FeatureContext;
   readonly #api: ApiContext;
   readonly #sources: SourceDeps & GuardDeps;
@@ -67,7 +70,14 @@ export class Folders {
   #errors: readonly string[] = [];
   readonly #inTurn = serialQueue();
 
-  constructor(ctx: FeatureContext, api: ApiContext, sources: SourceDeps & GuardDeps) {
+  constructor(ctx: FeatureContext, api: ApiContext, sources: SourceDeps & GuardDeps, syncProcess: SyncProcess) {
+    this.synced = new SyncedFolders({
+      ctx,
+      api,
+      sources,
+      process: syncProcess,
+      promote: (directory) => this.promote(directory),
+    });
     this.#sources = sources;
     this.#ctx = ctx;
     this.#api = api;
@@ -80,7 +90,7 @@ export class Folders {
 
   list(): FolderView[] {
     return [...this.#entries.values()].map(({ folder: { access: _, place: _place, ...folder }, relay }) => {
-      const problem = relay?.problem;
+      const problem = relay ? relay.problem : this.synced.statusOf(folder.directory)?.problem;
       return { ...folder, isConnected: problem === undefined, ...(problem && { problem }) };
     });
   }
@@ -134,6 +144,7 @@ export class Folders {
       if (known === undefined || isMount(known)) return;
       const { mode: _, ...request } = known;
       await this.#put(await this.#ofBind({ ...request, copiedAt }, undefined), known);
+      await this.synced.remove(known);
     });
     await this.settle();
   }
@@ -266,7 +277,10 @@ export class Folders {
 
   /** Disconnects all folders. They stay mounted, and return errors until an agent connects them again. */
   stop(): void {
-    for (const { relay } of this.#entries.values()) relay?.stop();
+    for (const { folder, relay } of this.#entries.values()) {
+      relay?.stop();
+      void this.synced.stop(folder.directory);
+    }
     this.#link?.close();
   }
 
@@ -292,10 +306,12 @@ export class Folders {
 
   #stop(directory: string): void {
     this.#entries.get(directory)?.relay?.stop();
+    void this.synced.stop(directory);
     this.#entries.delete(directory);
   }
 
   async #remove(folder: Folder, inPlace: boolean): Promise<string | undefined> {
+    if (!isMount(folder)) await this.synced.remove(folder);
     this.#stop(folder.directory);
     let keptIn: string | undefined;
     try {
@@ -333,7 +349,10 @@ export class Folders {
 
   #start(folder: Folder): void {
     this.#stop(folder.directory);
-    if (!isMount(folder)) return void this.#entries.set(folder.directory, { folder });
+    if (!isMount(folder)) {
+      this.#entries.set(folder.directory, { folder });
+      return this.synced.start(folder);
+    }
     const guard = new DeletionGuard(this.#api, folder, this.#sources);
     const relay = new Relay(folder, {
       ctx: this.#ctx,

@@ -38,7 +38,7 @@ export interface Located {
   expectCurrent(): void;
 }
 
-const isReachable =
+export const isReachable =
   ({ driver: { peer } }: ApiContext) =>
   (node: NodeId): boolean =>
     node === peer.self || !['dead', 'left'].includes(peer.members().get(node)?.status ?? 'dead');

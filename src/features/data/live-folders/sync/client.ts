@@ -1,5 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { ignoreNotFound } from '#model/errors.ts';
+import { ignoreNotFound, toTaskOrgError } from '#model/errors.ts';
+import { printWarnings } from '#terminal/output.ts';
 import type { FlushRequest } from './model.ts';
 
 /**
@@ -9,3 +10,7 @@ import type { FlushRequest } from './model.ts';
 export async function flushFolders(client: ApiClient, request: FlushRequest): Promise<void> {
   if (client.isLocal) await client.json('POST', '/v1/live-folders/flush', request).catch(ignoreNotFound);
 }
+
+/** For a command that has done its work, and whose exit code says how that went. */
+export const flushOrWarn = (client: ApiClient, request: FlushRequest): Promise<void> =>
+  flushFolders(client, request).catch((error: unknown) => printWarnings([toTaskOrgError(error).message]));

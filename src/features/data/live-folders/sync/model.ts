@@ -13,3 +13,33 @@ export const FlushRequest = Closed({
   fill: Type.Optional(Type.Boolean({ description: 'create a missing path again from its volume' })),
 });
 export type FlushRequest = Static<typeof FlushRequest>;
+
+export interface SyncConfig {
+  /** The real path of the folder or file. */
+  readonly directory: string;
+  /** Where its base is stored. */
+  readonly stateFile: string;
+  readonly copiedAt?: number | undefined;
+}
+
+/** An open volume. A new `id` means that anything in it may have changed. */
+export interface VolumeSession {
+  readonly id: number;
+  /** A service that mounts the volume runs. */
+  readonly isRunning: boolean;
+  /** One runs, or is to start. */
+  readonly isWanted: boolean;
+  readonly isReadOnly: boolean;
+  /** No attempt to make the folder a mount has failed. */
+  readonly mayPromote: boolean;
+  /** The paths in the folder that containers mount. */
+  readonly bound: readonly string[];
+  readonly projectFile?: string | undefined;
+}
+
+export interface SyncStatus {
+  /** Why the two sides do not agree. */
+  readonly problem: string | undefined;
+  /** The conflict files that still exist. */
+  readonly conflicts: readonly string[];
+}
