@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { clientAction, collect, examples, whole } from '#terminal/command.ts';
-import { execInTask } from '#terminal/exec.ts';
+import { type ExecFlags, execInTask } from '#terminal/exec.ts';
+import { flushOrWarn } from '#features/data/live-folders/client.ts';
 
 export function execCommand(program: Command): void {
   const command = program
@@ -18,5 +19,8 @@ export function execCommand(program: Command): void {
     .option('-w, --workdir <dir>', 'in this directory')
     .option('--slot <n>', 'which replica', whole(0), 0);
   command.addHelpText('after', examples('task-org exec -it web sh', 'task-org exec db redis-cli ping'));
-  clientAction(command, execInTask);
+  clientAction(command, async (client, task: string, words: string[], flags: ExecFlags) => {
+    await execInTask(client, task, words, flags);
+    await flushOrWarn(client, { task });
+  });
 }

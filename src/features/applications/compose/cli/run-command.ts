@@ -1,5 +1,7 @@
 import { type Command, Option } from 'commander';
 import { clientAction, collect } from '#terminal/command.ts';
+import { flushOrWarn } from '#features/data/live-folders/client.ts';
+import { findProjectName } from '../loader/load-project.ts';
 import { loadOptions, optionsOrStored } from './project.ts';
 import type { PullFlags } from './pull.ts';
 import type { RunFlags } from './run-document.ts';
@@ -43,9 +45,11 @@ export function runCommand(compose: Command): void {
     .option('--quiet-pull', 'pull without printing progress')
     .option('-y, --yes', 'do not ask')
     .option('--remove-orphans', 'remove services that are no longer in the file, if it has dependencies to start');
-  clientAction(command, async (client, service: string, words: string[], flags: RunFlags) =>
-    (await import('./run.ts')).run(client, await loadOptions(compose), service, words, flags),
-  );
+  clientAction(command, async (client, service: string, words: string[], flags: RunFlags) => {
+    const options = await loadOptions(compose);
+    await (await import('./run.ts')).run(client, options, service, words, flags);
+    await flushOrWarn(client, { stack: findProjectName(options) });
+  });
 }
 
 export function pullCommand(compose: Command): void {

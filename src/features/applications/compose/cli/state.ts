@@ -6,6 +6,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
+import { flushFolders, flushOrWarn } from '#features/data/live-folders/client.ts';
 import { findProjectName } from '../loader/load-project.ts';
 import type { StackRemoval } from '../service/lifecycle-schemas.ts';
 import { isCopyStack, loadOptions, projectName, stackRoute } from './project.ts';
@@ -39,7 +40,11 @@ export function stateCommands(compose: Command): void {
   clientAction(stop, async (client, named: string[], { timeout }: { timeout?: number }) => {
     const services = await deployedInFile(client, compose, named);
     if (services === undefined) return note('no container to stop');
-    for (const task of await change(client, await projectName(compose), 'stop', { services, timeout })) print(task);
+    const stack = await projectName(compose);
+    // The volume of a stopped service may be read-only. What goes wrong here is reported after the stop.
+    await flushFolders(client, { stack }).catch(() => {});
+    for (const task of await change(client, stack, 'stop', { services, timeout })) print(task);
+    await flushOrWarn(client, { stack });
   });
   const begin = compose
     .command('start [service...]')
