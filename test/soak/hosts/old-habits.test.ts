@@ -134,7 +134,8 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         await create('get', { get: box({ volumes: [`${media}/new:/new`, 'both:/both'] }) }, both);
         await sh('get', 'docker compose down');
         await create('tv', { tv: box({ volumes: [`${media}:/media`, 'both:/both'] }) }, both);
-        await sh('tv', 'task-org adopt -y; task-org adopt --remove-originals -y');
+        await sh('tv', 'task-org adopt -y; task-org backup now folder-media; task-org backup now folder-both');
+        await sh('tv', 'task-org adopt --remove-originals -y');
         await sh('get', 'docker compose up -d; docker compose exec -T get touch /new/film /both/cover');
         expect(await sh('tv', 'task-org exec tv ls /media/new; task-org exec tv ls /both')).toBe('film\ncover');
       });

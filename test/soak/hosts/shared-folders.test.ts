@@ -115,6 +115,15 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(await sh('.', 'task-org exec play-app cat /tv/tags/film')).toBe('drama');
     });
 
+    it('--remove-originals takes away a shared volume that no container needs, so that no prune reaches its files', async () => {
+      for (const task of ['folder-media', 'folder-covers', 'sort-app', 'play-app'])
+        await sh('.', `task-org backup now ${task}`);
+      expect(await sh('sort', 'task-org adopt --remove-originals -y')).toContain(`folder ${media}`);
+      expect(await sh('.', 'docker volume ls -qf name=^covers')).toBe('covers');
+      await sh('play', 'task-org adopt --remove-originals -y');
+      expect(await sh('.', 'docker volume ls -qf name=^covers; task-org exec play-app cat /covers/a')).toBe('cover');
+    });
+
     it('after a power cut all but the tool run again, with every flushed write', async () => {
       await eventually('task-org ps | grep -c "in sync 2/2" | grep -x 5');
       await write(5);
@@ -147,6 +156,18 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(missingIn(await sh('.', `ls ${media}/downloads`))).toEqual([]);
       expect(await sh('.', `stat -c %h:%u ${media}/tv/film; cat ${data}/apps/sort/state`)).toBe('2:7\nnew');
       expect(await sh('play', 'docker compose exec -T app cat /tv/tags/film /covers/a')).toBe('drama\ncover');
+    });
+
+    it('a shared folder at the top of a disk goes in and out', async () => {
+      const disk = `${lab.homeInside}/disk`;
+      await sh('.', `truncate -s 64M disk.img; mkfs.ext4 -q disk.img; mkdir ${disk}; mount -o loop disk.img ${disk}`);
+      for (const project of ['scan', 'file']) {
+        await writeProject(project, [`${disk}:/in`]);
+        await sh(project, `docker compose up -d; docker compose exec -T app touch /in/${project}`);
+      }
+      await sh('scan', 'task-org adopt -y; task-org exec scan-app touch /in/cluster; task-org eject -y');
+      expect(await sh('file', 'docker compose exec -T app ls /in')).toBe('cluster\nfile\nlost+found\nscan');
+      expect(await sh('.', `findmnt -no FSTYPE ${disk}`)).toBe('ext4');
     });
   },
 );

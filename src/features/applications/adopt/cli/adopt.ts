@@ -126,7 +126,7 @@ async function planAll(
 ): Promise<Plan[]> {
   const all = await listContainers();
   const plans: Plan[] = [];
-  const batch = { projects: flags.all ? projectsIn(all) : [], folders: await sharedFoldersHere(client, peer) };
+  const batch = { projects: flags.all ? projectsIn(all) : [], folders: await sharedFoldersHere(client) };
   for (const name of flags.all ? inNetworkOrder(all) : [wanted])
     try {
       const found = await findProject(all, name, flags);

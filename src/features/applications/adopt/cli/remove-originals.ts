@@ -3,19 +3,21 @@ import { rm } from 'node:fs/promises';
 import { ignoreEngineError } from '#adapters/docker/engine-api.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { isWithin } from '#model/host-access.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { print, printWarnings } from '#terminal/output.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
-import { mountedHere, removeOriginal } from '#features/data/live-folders/client.ts';
+import { giveBack, mountedHere, removeOriginal } from '#features/data/live-folders/client.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { givenNameOf, isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
 import { readHostScripts } from '../plan/host-scripts.ts';
 import { reasonToKeep } from '../plan/originals.ts';
+import { listSharedFolders } from '../plan/shared-folders.ts';
 import { adviseScripts } from '../plan/script-advice.ts';
 import type { OriginalsList } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
@@ -41,13 +43,17 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const adoption = await fetchAdoption(client, name);
     const stack = await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound);
     const isAdopted = adoption?.phase === 'adopted' && adoption.node === peer.id;
-    const live = (await mountedHere(client)).filter((folder) => folder.stack === name);
+    const shared = (await listSharedFolders(client)).filter(({ users }) => users.includes(name));
+    const stacks = [name, ...shared.map((folder) => folder.name)];
+    const live = (await mountedHere(client)).filter((folder) => stacks.includes(folder.stack ?? ''));
     const hidden = live.flatMap(({ directory, hasOriginal }) => (hasOriginal ? directory : []));
     if ((!isAdopted && hidden.length === 0) || stack === undefined)
       throw new TaskOrgError('refused', `the cluster has no stack ${name} that was adopted from this machine`, {
         hint: 'task-org compose ls',
       });
-    const unsaved = stack.tasks.filter(({ data }) => data !== null && data.recoveryPointAt === null);
+    const tasks = [...stack.tasks];
+    for (const folder of shared) tasks.push(...(await client.get<StackDetail>(stackRoute(folder.name))).tasks);
+    const unsaved = tasks.filter(({ data }) => data !== null && data.recoveryPointAt === null);
     // An owner who keeps the backups only off-site may need this space long before the first off-site run has ended.
     const isOffsite = async (task: string): Promise<boolean> =>
       (await client.get<{ spec: Pick<TaskSpec, 'backup'> }>(`/v1/tasks/${task}`)).spec.backup?.history === 'offsite';
@@ -57,7 +63,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       throw new TaskOrgError('refused', `${unprotected.name} has no backup yet`, {
         hint: `task-org backup now ${unprotected.name}; if it is stopped, wait for its backup or start it once`,
       });
-    const held = stack.tasks.find(({ data }) => data?.held !== undefined);
+    const held = tasks.find(({ data }) => data?.held !== undefined);
     if (held !== undefined)
       throw new TaskOrgError('refused', `${held.name} may have lost data in the cluster, since a backup is held`, {
         hint: `task-org backup ls ${held.name}`,
@@ -85,7 +91,20 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const data = [];
     for (const original of await listOriginals(client))
       if (original.stack === name && (await mayDelete(original))) data.push(original);
+    // A prune would delete the cluster's files through a shared volume that no container refers to.
+    const remaining = await findOtherUsers(client, project, others);
+    const spare = shared.flatMap(({ name: folder, dockerVolume, users }) => {
+      const { directory } = live.find((one) => one.stack === folder) ?? {};
+      if (dockerVolume === undefined || directory === undefined) return [];
+      const isUsed = remaining.some(
+        (one) =>
+          (one.volume === dockerVolume || isWithin(one.realPath, directory)) &&
+          !(one.directory !== undefined && users.includes(one.project ?? '')),
+      );
+      return isUsed ? [] : { dockerVolume, directory };
+    });
     const items = [
+      ...spare.map(({ dockerVolume }) => ({ kind: 'volume', name: dockerVolume })),
       ...own.map((info) => ({ kind: 'container', name: nameOf(info) })),
       ...hidden.map((directory) => ({ kind: 'folder', name: directory })),
       ...data.map(({ path, dockerVolume }) => ({
@@ -104,7 +123,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const subject = { name, directory: project.directory, program: '', containers, data: [] };
     for (const { file, line, text } of adviseScripts(readHostScripts(), subject))
       printWarnings([`${file}:${line} still uses Docker for ${name}, and will fail or start it without data: ${text}`]);
-    for (const { name: task, slots } of stack.tasks) {
+    for (const { name: task, slots } of tasks) {
       const { inSync = [], copies = 0 } = slots[0]?.replication ?? {};
       if (inSync.length >= copies && !unsaved.some((one) => one.name === task)) continue;
       const backup = unsaved.some((one) => one.name === task) ? ', and no backup yet' : '';
@@ -116,6 +135,10 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     for (const info of own) await keepOwnFiles(info, project.directory, say);
     for (const { Id } of own) await engine().getContainer(Id).remove();
     for (const directory of hidden) await removeOriginal(client, directory);
+    for (const { dockerVolume, directory } of spare) {
+      await giveBack(client, directory);
+      await engine().getVolume(dockerVolume).remove();
+    }
     let isAllDeleted = true;
     for (const original of data) {
       const { path, dockerVolume } = original;

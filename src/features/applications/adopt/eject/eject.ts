@@ -19,7 +19,7 @@ import { type ScriptLine, wordsIn } from '../plan/script-lines.ts';
 import { isAbout } from '../plan/script-advice.ts';
 import { listSharedFolders } from '../plan/shared-folders.ts';
 import type { LocalPeer } from '../schemas.ts';
-import { type KnownFolder, planFolderEject, planSharedFolders } from './shared-folders.ts';
+import { type KnownFolder, planFolderEject, planSharedFolders, prepareFolder } from './shared-folders.ts';
 import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
 import { foldersOf, isOnTopOfDisk, releaseFolders } from './live-folders.ts';
@@ -88,7 +88,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     const linked = adoption?.choices?.folderLinks?.map(({ folder }) => folder) ?? [];
     const old = await findOldContainers(project, peer.id);
     const planned = await planEject(client, project, flags, taken, peer.dataDir);
-    const shared = await planSharedFolders(client, project, peer.id);
+    const shared = await planSharedFolders(client, project);
     const moves = await movesAway(client, name, planned.givenUp, peer.name);
     const plan = {
       ...planned,
@@ -162,13 +162,14 @@ async function ejectFolder(
       hint: 'eject those first; add --force if they run only under the Docker of a machine that is gone',
     });
   await withJournal(client, peer, name, async (ctx, interrupted) => {
-    const { directory, sizeBytes, givenUp, describeMove } = await planFolderEject(client, folder, peer, giveUpCopy);
-    const moves = await movesAway(client, name, givenUp, peer.name);
-    say(`writing the shared folder ${name} (${bytes(sizeBytes)}) back to ${directory}`);
+    const plan = await planFolderEject(client, folder, peer, giveUpCopy);
+    const { directory } = plan;
+    const moves = await movesAway(client, name, plan.move.givenUp ?? [], peer.name);
+    say(`writing the shared folder ${name} (${bytes(plan.copy.from.sizeBytes)}) back to ${directory}`);
     if (dryRun) return;
     await confirm(`Eject ${name}?`, yes || isConfirmed);
     for (const move of moves) await move(interrupted);
-    const result = await carryOut(ctx, await describeMove(), interrupted);
+    const result = await carryOut(ctx, plan.move, interrupted, () => prepareFolder(ctx, folder, plan));
     if (result.side === 'cluster') throw notStarted(name, result);
     if (format === 'json') print(JSON.stringify({ project: name, ...result }));
     for (const { label, path } of result.older) say(`the older files of ${label} are in ${path}`);
@@ -261,13 +262,13 @@ async function carryOut(
   ctx: SettleContext,
   move: EjectMove,
   interrupted: AbortSignal,
-  createContainers?: () => Promise<void>,
+  prepareDocker: () => Promise<void>,
 ): Promise<EjectResult> {
   const { stack } = ctx.journal;
   await ctx.journal.write(move);
   let failure: unknown;
   try {
-    await createContainers?.();
+    await prepareDocker();
     await follow(ctx.client, `/v1/stacks/${stack}/ejection/hand-over`, {}, interrupted);
   } catch (error) {
     failure = interrupted.reason ?? error;

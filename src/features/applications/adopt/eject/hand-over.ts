@@ -13,7 +13,7 @@ import { backUpRunning, type EjectContext, layoutOf, newestOf } from './survey.t
 import { moveFiles } from './switch-files.ts';
 import { Mirror } from '../copy/mirror.ts';
 import { retireContainers } from '../docker/containers.ts';
-import { containersUsing, unmountSharedFolder } from '../moves/shared-folder.ts';
+import { containersUsing } from '../moves/shared-folder.ts';
 import { applyJournal } from './journals.ts';
 import { releaseFolders } from './live-folders.ts';
 import { mirrorVolume } from './live-volumes.ts';
@@ -82,13 +82,12 @@ export async function handOver(ctx: HandOver): Promise<void> {
       if (api.clock.mono() - begun < AHEAD.quickMs) break;
     }
     signal.throwIfAborted();
-    if (move.sharedFolder !== undefined) {
+    if (move.sharedFolder !== undefined && move.sharedFolder.containers === undefined) {
       const { directory } = move.sharedFolder;
       const containers = await containersUsing(directory);
       move = { ...move, sharedFolder: { directory, containers } };
       await record(move);
       await retireContainers([containers]);
-      await unmountSharedFolder(ctx.client, stack);
     }
     if (tasks.length > 0) report({ text: `stopping ${stack} in the cluster` });
   };

@@ -94,7 +94,8 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     if (isNew) await removeIfEmpty(destination);
   }
   await restoreFolders(client, move.folders ?? [], say);
-  if (move.sharedFolder?.containers !== undefined) await mountSharedFolder(client, stack, move.sharedFolder);
+  // If this fails, the journal stays and the peer tries again, since the containers must not write to the old files.
+  if (move.sharedFolder && move.folders?.length) await mountSharedFolder(client, stack, move.sharedFolder);
   await resumeUsers();
   await journal.clear();
   return { side: 'cluster', failure, older: [] };

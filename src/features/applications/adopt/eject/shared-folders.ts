@@ -4,11 +4,13 @@ import { TaskOrgError } from '#model/errors.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import { mountedHere, realDirectory } from '#features/data/live-folders/client.ts';
-import { engine } from '../docker/containers.ts';
-import { mountSharedFolder } from '../moves/shared-folder.ts';
+import { engine, retireContainers } from '../docker/containers.ts';
+import type { SettleContext } from '../moves/context.ts';
+import { containersUsing, mountSharedFolder } from '../moves/shared-folder.ts';
 import { listSharedFolders } from '../plan/shared-folders.ts';
 import type { LocalPeer, SharedFolderList } from '../schemas.ts';
 import { arrange, placeOfPath, timestampForNames } from './destinations.ts';
+import { foldersOf, isOnTopOfDisk, releaseFolders } from './live-folders.ts';
 import { findSpace, hasContent, type PlannedCopy } from './plan.ts';
 import type { EjectMove, Survey } from './schemas.ts';
 
@@ -29,7 +31,7 @@ async function directoryOf(client: ApiClient, { name, path, dockerVolume }: Know
  * Throws unless Docker will find the present files of the project's shared folders. Returns those folders, and a function that mounts
  * the ones that this machine lacks.
  */
-export async function planSharedFolders(client: ApiClient, project: Project, self: string) {
+export async function planSharedFolders(client: ApiClient, project: Project) {
   const { sortMounts } = await loadProjectTools();
   const uses = [...sortMounts(project)].flatMap(([service, { folders }]) =>
     folders.map(({ from, path, subPath = '' }) => ({
@@ -50,7 +52,7 @@ export async function planSharedFolders(client: ApiClient, project: Project, sel
           hint: `make it a symbolic link to ${join(directory, inner)}, or eject in the folder that was adopted`,
         });
     if (isMounted) continue;
-    if (folder.node !== self && (await hasContent(directory)))
+    if (await hasContent(directory))
       throw new TaskOrgError('refused', `${directory} has other files here than the shared folder ${name}`, {
         hint: 'move them away, or eject on the machine that the project was adopted from',
       });
@@ -84,21 +86,37 @@ export async function planFolderEject(
   const copy: PlannedCopy = { label: directory, from, to: { kind: 'path', path: directory, onlyMissing: false } };
   const dispensable = live.flatMap(({ set, hasCopy }) => (giveUpCopy && hasCopy ? set : []));
   const givenUp = await findSpace([copy], dispensable, dataDir);
-  const describeMove = async (): Promise<EjectMove> => {
-    if (folder.dockerVolume !== undefined) await engine().createVolume({ Name: folder.dockerVolume });
-    const place = await placeOfPath(copy);
-    return {
-      kind: 'eject',
-      step: 'copying',
-      layout,
-      services: [],
-      copies: await arrange(place ? [place] : [], [], timestampForNames()),
-      live: live.map(({ set }) => set),
-      givenUp,
-      start: false,
-      compose: { command: [], cwd: '/', env: {} },
-      sharedFolder: { directory },
-    };
+  const move: EjectMove = {
+    kind: 'eject',
+    step: 'copying',
+    layout,
+    services: [],
+    copies: [],
+    live: live.map(({ set }) => set),
+    givenUp,
+    folders: await foldersOf(client, name),
+    start: false,
+    compose: { command: [], cwd: '/', env: {} },
+    sharedFolder: { directory },
   };
-  return { directory, sizeBytes: from.sizeBytes, givenUp, describeMove };
+  return { directory, copy, move };
+}
+
+/** Writes the destination to the journal. The users of a folder at the top of a disk stop for the whole copy. */
+export async function prepareFolder(
+  { client, journal }: SettleContext,
+  { dockerVolume }: KnownFolder,
+  { directory, copy, move: begun }: Awaited<ReturnType<typeof planFolderEject>>,
+): Promise<void> {
+  let move = begun;
+  if (isOnTopOfDisk({ directory })) {
+    const containers = await containersUsing(directory);
+    move = { ...move, sharedFolder: { directory, containers } };
+    await journal.write(move);
+    await retireContainers([containers]);
+    await releaseFolders(client, move.folders ?? []);
+  }
+  if (dockerVolume !== undefined) await engine().createVolume({ Name: dockerVolume });
+  const place = await placeOfPath(copy);
+  await journal.write({ ...move, copies: await arrange(place ? [place] : [], [], timestampForNames()) });
 }

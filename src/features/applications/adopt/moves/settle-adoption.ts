@@ -1,8 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Adoption } from '#core/state/adoptions.ts';
 import { pollUntil } from '#driver/retry.ts';
-import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { ServiceView, StackDetail } from '#features/applications/compose/schemas.ts';
+import { giveBack } from '#features/data/live-folders/client.ts';
 import { resumeContainers, runsTasks } from '../docker/containers.ts';
 import { describeState, judgeStart } from './judge-start.ts';
 import type { AdoptMove } from './journal.ts';
@@ -39,7 +40,7 @@ export async function settleAdoption(
   giveUp?: AbortSignal,
 ): Promise<AdoptionResult> {
   const { client, journal, say } = ctx;
-  const { attempt } = move;
+  const { attempt, sharedFolder } = move;
   let staysBecause: string | undefined;
   const end = async (outcome: string): Promise<Adoption['phase'] | undefined> => {
     const route = `/v1/stacks/${journal.stack}/adoption/end`;
@@ -60,14 +61,19 @@ export async function settleAdoption(
         .write({ ...move, step: 'started' })
         .catch((error: unknown) => say(`the journal was not updated: ${error}`));
     failure = await awaitServices(ctx, move, giveUp);
+    if (failure === undefined && sharedFolder)
+      await mountSharedFolder(client, journal.stack, sharedFolder).catch((error: unknown) => {
+        failure = toTaskOrgError(error).message;
+      });
     phase = await end(failure === undefined ? 'adopted' : 'failed');
   }
   // Without a record, the stack has been adopted and then deleted, and Docker's data is outdated.
   const side = hasStarted && phase !== 'failed' ? 'cluster' : 'docker';
   if (phase === 'failed') await awaitStop(ctx);
   // If this fails, the journal stays and the peer tries again, since the containers must not write to the old files.
-  if (side === 'cluster' && move.sharedFolder) await mountSharedFolder(client, journal.stack, move.sharedFolder);
-  const isResumed = side === 'docker' || move.sharedFolder !== undefined;
+  if (sharedFolder && side === 'cluster') await mountSharedFolder(client, journal.stack, sharedFolder);
+  if (sharedFolder && side === 'docker') await giveBack(client, sharedFolder.directory);
+  const isResumed = side === 'docker' || sharedFolder !== undefined;
   if (isResumed) say("starting Docker's containers again");
   const errors = isResumed ? await resumeContainers(move.containers) : [];
   for (const error of errors) say(error);

@@ -2,7 +2,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { isWithin } from '#model/host-access.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { resolveLocalLinks } from '#features/applications/host-access/client.ts';
-import { makeLive, mountedHere, unmountFolder } from '#features/data/live-folders/client.ts';
+import { makeLive } from '#features/data/live-folders/client.ts';
 import { engine, isOurs, remember } from '../docker/containers.ts';
 import { isRunning, listContainers } from '../docker/inventory.ts';
 import type { DockerContainer } from '../schemas.ts';
@@ -33,9 +33,4 @@ export async function mountSharedFolder(
     { directory, ...place, ...(copiedAt !== undefined && { copiedAt }) },
     { deliversChanges: copiedAt !== undefined },
   );
-}
-
-export async function unmountSharedFolder(client: ApiClient, name: string): Promise<void> {
-  for (const { directory } of (await mountedHere(client)).filter(({ stack }) => stack === name))
-    await unmountFolder(client, directory, 'Docker gets its files');
 }

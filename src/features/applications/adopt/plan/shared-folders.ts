@@ -1,4 +1,4 @@
-import { stat } from 'node:fs/promises';
+import { readdir, stat } from 'node:fs/promises';
 import { basename, relative } from 'node:path';
 import { liveMounts, readMounts } from '#adapters/host/mounts.ts';
 import type { ApiClient } from '#client/api-client.ts';
@@ -55,13 +55,12 @@ interface SharingContext extends Pick<BindContext, 'own' | 'others' | 'dataDir' 
 export const listSharedFolders = async (client: ApiClient): Promise<SharedFolderList['items']> =>
   (await client.get<SharedFolderList>('/v1/moves/folders').catch(ignoreNotFound))?.items ?? [];
 
-/** The same path on another machine has other files, unless an eject has mounted the folder there. */
-export async function sharedFoldersHere(client: ApiClient, peer: LocalPeer): Promise<SharedFolder[]> {
+/** A path has the files of a shared folder only while the folder is live there. */
+export async function sharedFoldersHere(client: ApiClient): Promise<SharedFolder[]> {
   const mounted = await mountedHere(client);
-  return (await listSharedFolders(client)).flatMap(({ name, path, dockerVolume, node }) => {
-    const here = mounted.find((one) => one.stack === name)?.directory ?? (node === peer.id ? path : undefined);
-    return here === undefined ? [] : { name, path: here, dockerVolume };
-  });
+  return (await listSharedFolders(client)).flatMap(({ name, dockerVolume }) =>
+    mounted.flatMap(({ stack, directory }) => (stack === name ? { name, path: directory, dockerVolume } : [])),
+  );
 }
 
 /** Returns the outermost folder that is mounted at or above `path`, if one project there uses what another writes. */
@@ -155,12 +154,12 @@ async function obstacleToSharing(
   if (parts.some(({ isPerMachine }) => isPerMachine) || users.some(({ sharesMounts }) => sharesMounts))
     return 'a container mounts file systems in it';
   if (!(await stat(root).catch(() => undefined))?.isDirectory()) return `${root} is no directory`;
-  // A database cannot be opened through a live folder.
+  const hasSocket = (await readdir(root, { withFileTypes: true })).some((entry) => entry.isSocket());
   const stays = users.find(
     ({ isWritten, isRunning, project = '' }) => isWritten && isRunning && !batch.projects.includes(project),
   );
-  return stays && holdsDatabase(root)
-    ? `${stays.who} could not open a database in it from plain Docker; adopt them together with --all`
+  return stays && (hasSocket || holdsDatabase(root))
+    ? `${stays.who} could not use a database or socket in it through a live folder; adopt them together with --all`
     : undefined;
 }
 
@@ -178,6 +177,7 @@ export async function chooseFolderName(
     const name = number === 1 ? usual : `${usual}-${number}`;
     if (projects.includes(name) || folders.some((one) => one.name === name)) continue;
     const adoption = await fetchAdoption(client, name);
+    if (adoption?.phase === 'adopted') continue;
     if (adoption?.node === peer.id && adoption.choices?.sharedFolder?.path === path) return name;
     if (adoption === undefined && (await client.get(stackRoute(name)).catch(ignoreNotFound)) === undefined) return name;
   }
