@@ -106,7 +106,7 @@ describe('the fate of a bind', () => {
       'pinned',
       other('', true, { project: 'vault', projectDirectory: '/opt/stacks/vault' }),
     ],
-    ['a folder with a share that no service binds', [bind('data', { hasShare: true })], 'host'],
+    ['a folder with a mount in it that no service binds', [bind('data', { hasMountInside: true })], 'host'],
     ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'replicated,replicated'],
     ['two ways to one folder', [bind('data'), bind('link', { realPath: '/shop/data/a' })], 'host,host'],
   ])('%s', async (_, binds, expected, ctx) => expect(await fates(binds, ctx)).toBe(expected));

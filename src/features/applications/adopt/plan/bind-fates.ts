@@ -27,8 +27,7 @@ export interface FoundBind {
   readonly kind: 'directory' | 'file' | 'missing' | 'special';
   readonly isWritten: boolean;
   readonly isOnNetwork: boolean;
-  /** A network file system is mounted at or below the path. */
-  readonly hasShare?: boolean;
+  readonly hasMountInside?: boolean;
   /** The bind belongs to a global service, or propagates mounts. */
   readonly isPerMachine: boolean;
 }
@@ -178,7 +177,8 @@ function obstacleTo(
   const left = parts.find(({ chosen }) => staysOnHost(chosen));
   if (left !== undefined) return `${left.storedAs} in it is ${left.chosen}`;
   if (parts.some((one) => one.isOnNetwork) && bind.chosen === undefined) return 'it is on a network file system';
-  if (bind.hasShare && bind.chosen === undefined) return 'a network file system is mounted in it';
+  // A live folder would hide that mount.
+  if (bind.hasMountInside && bind.chosen === undefined) return 'another file system is mounted in it';
   if (parts.some((one) => one.isPerMachine)) return 'each machine has its own';
   if (parts.some((one) => one.kind === 'special')) return 'a socket or device in it is mounted';
   const uses = [...own, ...others];

@@ -50,7 +50,7 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
       kind: entry === undefined ? 'missing' : entry.isDirectory() ? 'directory' : entry.isFile() ? 'file' : 'special',
       isWritten: own.some(({ readOnly }) => !readOnly),
       isOnNetwork: mount?.isNetwork === true,
-      hasShare: readMounts().some((one) => isNetwork(one) && isWithin(one.point, realPath)),
+      hasMountInside: readMounts().some(({ point }) => point !== realPath && isWithin(point, realPath)),
       isPerMachine: own.some(({ isPerMachine }) => isPerMachine),
     });
   }
