@@ -5,7 +5,7 @@ import { readMounts } from '#adapters/host/mounts.ts';
 import { hasErrno, ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
-import { inspectPath, isNetwork } from '#features/applications/host-access/client.ts';
+import { inspectPath } from '#features/applications/host-access/client.ts';
 import { engine } from '../docker/containers.ts';
 import { isAnonymous } from '../docker/inspection.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
