@@ -50,6 +50,7 @@ import { createBugReportService } from './monitoring/bug-reports/service.ts';
 import { createMachineHealthService } from './monitoring/machine-health/service.ts';
 import { createNetworkService, createReachabilityService } from './network/service-network/service.ts';
 import { createSiteService } from './network/sites/service.ts';
+import { targets } from './data/offsite/model.ts';
 import { createLiveRestoreService, createOffsiteService } from './data/offsite/service.ts';
 import { createOutageService } from './monitoring/outages/service.ts';
 import { createWebPageService } from './monitoring/web-page/service.ts';
@@ -108,6 +109,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     },
     volumes,
     { isStackData, movedVolumes },
+    () => [...targets.all(driver.peer.state()).values()].flatMap(({ url }) => (url.startsWith('/') ? url : [])),
   );
   const replication = createReplicationService(ctx, volumes, backup);
   const offsite = createOffsiteService(ctx, blobs);

@@ -9,6 +9,7 @@ import type {
   DataLossSchema,
   DataSetIdSchema,
   DrillSchema,
+  HostPathSchema,
   VerifiedSchema,
 } from './record-schemas.ts';
 import type { RetentionTiers } from './retention.ts';
@@ -93,6 +94,8 @@ export type VerifiedRestore = TypeOf<typeof VerifiedSchema>;
 /** The result of `task-org drill`, which starts a temporary replica on another machine from the newest backup. */
 export type Drill = TypeOf<typeof DrillSchema>;
 
+export type HostPathRecord = TypeOf<typeof HostPathSchema>;
+
 export interface DataSetRecord {
   readonly id: DataSetId;
   /** The task that owns the data, or owned it last. */
@@ -118,6 +121,8 @@ export interface DataSetRecord {
   readonly importedAt?: WallMs;
   /** Its task's `copyConstraintsOf` at the last backup, which apply once the task is removed. */
   readonly constraints?: readonly string[];
+  /** Set if it holds the backups of a host path instead of a slot's data. */
+  readonly hostPath?: HostPathRecord;
 }
 
 /** The backup that a replica starts from: the newest one when its slot was assigned. */

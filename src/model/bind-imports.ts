@@ -1,20 +1,10 @@
-import { isWithin } from './host-access.ts';
+import { isOperatingSystemPath, isWithin } from './host-access.ts';
 import { isDataPath, isPerMachine, localDataPaths, outermost, usesPath } from './host-paths.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Which host paths `compose up --import-binds` turns into volumes.
 
-/** Directories and files of the operating system, although they are no devices or sockets. */
-const MACHINE_PATH = new RegExp(
-  `^/(${[
-    '(etc|home|media|mnt|opt|root|srv|tmp|usr|usr/local|var|var/(cache|lib|log|tmp))$',
-    '(bin|boot|lib|lib64|sbin|usr/(bin|lib|sbin|share)|tmp/\\.X11-unix|var/log/journal)(/|$)',
-    'var/lib/(docker|containerd|kubelet|dbus)(/|$)',
-    'etc/(passwd|group|shadow|hosts|hostname|resolv\\.conf|os-release|ssh|ssl/certs|systemd)(/|$)',
-  ].join('|')})`,
-);
-
-export const isMachinePath = (path: string): boolean => !isDataPath(path) || MACHINE_PATH.test(path);
+export const isMachinePath = (path: string): boolean => !isDataPath(path) || isOperatingSystemPath(path);
 
 export interface ImportCandidate {
   readonly path: string;
@@ -36,7 +26,7 @@ export function importCandidates(specs: readonly TaskSpec[]): ImportCandidate[] 
 }
 
 function obstacleTo(path: string, specs: readonly TaskSpec[]): string | undefined {
-  if (MACHINE_PATH.test(path)) return 'it belongs to the machine';
+  if (isOperatingSystemPath(path)) return 'it belongs to the machine';
   if (specs.some(({ binds = [] }) => binds.some(({ source, pinned }) => pinned && isWithin(source, path))))
     return 'it is pinned, or a path in it is';
   const perMachine = specs.find((spec) => isPerMachine(spec) && usesPath(spec, path));

@@ -75,6 +75,25 @@ const SYSTEM_PATH = /^\/(dev|proc|sys|(var\/)?run(?!\/media)|lib\/modules|etc\/(
 
 export const isSystemPath = (path: string): boolean => SYSTEM_PATH.test(path);
 
+/** Directories and files of the operating system, although they are no devices or sockets. */
+const MACHINE_PATH = new RegExp(
+  `^/(${[
+    '(etc|home|media|mnt|opt|root|srv|tmp|usr|usr/local|var|var/(cache|lib|log|tmp))$',
+    '(bin|boot|lib|lib64|sbin|usr/(bin|lib|sbin|share)|tmp/\\.X11-unix|var/log/journal)(/|$)',
+    'var/lib/(docker|containerd|kubelet|dbus)(/|$)',
+    'etc/(passwd|group|shadow|hosts|hostname|resolv\\.conf|os-release|ssh|ssl/certs|systemd)(/|$)',
+  ].join('|')})`,
+);
+
+/** The operating system creates these, but what is in them is the user's. */
+const USER_DIRECTORY = /^\/(home|media|mnt|opt|root|srv)$/;
+
+export const isOperatingSystemPath = (path: string): boolean => MACHINE_PATH.test(path);
+
+/** Whether the files at a path belong to the user, so that another machine has others there. */
+export const mayHoldData = (path: string): boolean =>
+  path !== '/' && !isSystemPath(path) && (!isOperatingSystemPath(path) || USER_DIRECTORY.test(path));
+
 /** Every machine allows these. One that lacks the file leaves the image's own in place. */
 export const isTimeZoneBind = ({ source, readOnly }: Pick<Bind, 'source' | 'readOnly'>): boolean =>
   readOnly === true && (source === '/etc/localtime' || source === '/etc/timezone');
@@ -156,6 +175,17 @@ export const allowAdvice = (entries: readonly string[], grantee?: Grantee): stri
 export const writtenHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
   binds.filter(({ source, readOnly }) => !readOnly && !SYSTEM_PATH.test(source)).map(({ source }) => source);
 
-/** Of those, the ones that only its own machine has; and the pinned ones. */
+/** Whether a task only reads its machine's own data there. Another machine's path of that name is no substitute. */
+export const readsMachineData = ({ source, readOnly, pinned, shared, mountedFrom }: Bind): boolean =>
+  readOnly === true && !pinned && !shared && mountedFrom === undefined && mayHoldData(source);
+
+/** The paths that keep a task on its machine: those with data that only that machine has, and the pinned ones. */
 export const pinningHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
-  binds.flatMap((bind) => (bind.pinned ? bind.source : bind.shared ? [] : writtenHostPaths({ binds: [bind] })));
+  binds.flatMap((bind) =>
+    bind.pinned || readsMachineData(bind) ? bind.source : bind.shared ? [] : writtenHostPaths({ binds: [bind] }),
+  );
+
+/** For tasks that read the same paths of many machines on purpose, such as global services. */
+export const withoutReadData = ({ binds = [] }: ContainerOptions): ContainerOptions => ({
+  binds: binds.filter((bind) => !readsMachineData(bind)),
+});

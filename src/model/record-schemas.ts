@@ -4,6 +4,7 @@ import { Errors } from 'typebox/value';
 import { CLOSED, Closed } from './closed.ts';
 import type { Brand, ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
+import { RetentionTiers } from './retention.ts';
 
 // The parts that the schemas of records, commands, facts and messages share.
 
@@ -51,6 +52,21 @@ export const DataLossSchema = Closed({
   rewritten: DataSizeSchema,
   /** Other files whose content was overwritten or removed. */
   youngFiles: Whole(),
+});
+
+/** The host path whose backups a data set holds. Since version 15. */
+export const HostPathSchema = Closed({
+  node: NodeIdSchema,
+  path: Str(4096),
+  /** Of the file system that had it at the last backup. */
+  mountPoint: Str(4096),
+  isFile: Type.Optional(Type.Literal(true)),
+  policy: Closed({
+    everyMs: Whole(),
+    copies: Whole(1),
+    keep: Whole(1),
+    tiers: Type.Optional(RetentionTiers),
+  }),
 });
 
 export const BackupSchema = Closed({

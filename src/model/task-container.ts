@@ -305,7 +305,7 @@ export const CONTAINER_DOCUMENT_FIELDS = {
     Type.Union([Type.String({ maxLength: 8200 }), Bind], {
       expected: '/SOURCE:/TARGET[:ro], or {source, target, readOnly}',
     }),
-    'Paths of the machine, never backed up. The task runs only where they exist and are allowed; a writable one pins it there.',
+    'Paths of the machine. The task runs only where they exist and are allowed. One with data pins it there, and is backed up if it is writable.',
   ),
 };
 

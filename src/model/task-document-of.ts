@@ -1,4 +1,5 @@
 import { backupDocumentOf } from './task-document-backup.ts';
+import { writtenHostPaths } from './host-access.ts';
 import { withoutPins } from './image-pin.ts';
 import { replicationDocumentOf } from './task-document-replication.ts';
 import type { TaskDocument } from './task-document-schema.ts';
@@ -46,6 +47,8 @@ export function documentOf(spec: TaskSpec): TaskDocument {
   // Written out, these defaults would rule out the protection of volumes that its image declares.
   const isUndecided =
     spec.runtime === 'docker' && !backup && !noBackup && !spec.group && ownDataVolumes(spec).length === 0;
+  // A member of a group has no policy of its own, and `off` would end the backups of its host paths.
+  const leavesBackupOpen = isUndecided || (spec.group !== undefined && !noBackup && writtenHostPaths(spec).length > 0);
   return {
     ...same,
     ...(allGpus ? { gpus: 'all' as const } : {}),
@@ -62,7 +65,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },
     ...(usesImageStopSignal(spec) ? {} : { stopSignal }),
     ...healthDocumentOf(healthCheck, imageHealthCheck),
-    ...(isUndecided ? {} : { backup: backup === undefined ? 'off' : backupDocumentOf(backup) }),
+    ...(leavesBackupOpen ? {} : { backup: backup === undefined ? 'off' : backupDocumentOf(backup) }),
     ...(isUndecided && onPartition === 'keep' && !writesSharedStorage(spec) ? {} : { onPartition }),
     ...(noReplication && { replication: 'none' as const }),
     ...(replication && { replication: replicationDocumentOf(replication) }),

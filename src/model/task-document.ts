@@ -25,7 +25,7 @@ import { resourceIssues } from './task-resources.ts';
 import { withNetworking } from './task-network.ts';
 import { foldersOf, isReproducible, mountIssues } from './task-mounts.ts';
 import { namespaceIssues } from './task-namespaces.ts';
-import { pinningHostPaths } from './host-access.ts';
+import { pinningHostPaths, withoutReadData } from './host-access.ts';
 import { writesSharedStorage } from './shares.ts';
 import { readContainerOptions } from './task-container.ts';
 import { readSecretFields, targetIssues } from './task-secrets.ts';
@@ -128,6 +128,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   const labels = Object.entries(doc.labels ?? {}).map(([name, v]) => [name, typeof v === 'object' ? '' : String(v)]);
   checkWhatRuns(runtime, raw, command, memoryBytes, issues);
   const sharesVolumes = doc.group !== undefined || foldersOf({ volumes }).length > 0;
+  const pinning = pinningHostPaths(doc.mode === 'global' ? withoutReadData(container) : container);
   const isSoleWriter = hasData || sharesVolumes || asksForBackup(raw.backup);
   return {
     name: doc.name ?? '',
@@ -160,7 +161,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     onPartition: doc.onPartition ?? (isSoleWriter || writesSharedStorage(container) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
     ...(replication && { replication }),
-    onNodeLoss: doc.onNodeLoss ?? (pinningHostPaths(container).length > 0 ? 'wait' : 'reschedule'),
+    onNodeLoss: doc.onNodeLoss ?? (pinning.length > 0 ? 'wait' : 'reschedule'),
     constraints: readConstraints(doc, issues),
     priority: doc.priority ?? 0,
     ...(doc.job === undefined ? {} : { job: doc.job }),

@@ -35,6 +35,8 @@ export interface DataTrees {
   update(request: UpdateRequest, signal: AbortSignal): Promise<UpdateResult>;
   /** What an update of all parts costs. Reads only index chunks, and of the leaves only those of the entries that differ. */
   measureUpdate(from: ChunkId | undefined, root: ChunkId, signal: AbortSignal): Promise<UpdateSize>;
+  /** Scans directories without reading any content. */
+  measure(selection: TreeSelection, signal: AbortSignal): Promise<TreeMeasure>;
   /** How much content of one snapshot the next has lost. Reads as little as `measureUpdate`. */
   measureLoss(request: LossRequest, signal: AbortSignal): Promise<DataLoss>;
   /** The content chunks that an update needs, also those of moved files, which a resumed one writes. An id may occur twice. */
@@ -289,14 +291,28 @@ export interface Baseline {
   readonly written: readonly Extent[];
 }
 
-export interface CaptureRequest {
+export interface TreeSelection {
+  readonly parts: readonly DataPart[];
+  /**
+   * Only these entries of a part, named as in TreeFile without the part. List their directories too. A capture's `previous` must be
+   * null, or have had the same paths.
+   */
+  readonly paths?: readonly string[] | undefined;
+  /** Entries that are left out and never touched, named in the same way. Not with `tracking`. */
+  readonly excluded?: readonly string[] | undefined;
+}
+
+export interface TreeMeasure {
+  readonly sizeBytes: number;
+  /** If two scans give the same, nothing was changed between them. Absent if a change is too recent to prove that. */
+  readonly fingerprint?: string;
+}
+
+export interface CaptureRequest extends TreeSelection {
   /** Names the data set, which selects its scan cache on this machine. */
   readonly set: string;
-  readonly parts: readonly DataPart[];
   /** The last snapshot of this set that was taken or restored here. With null, everything is read. */
   readonly previous: ChunkId | null;
-  /** Captures only these entries of a part, named as in TreeFile without the part. List their directories too. Needs `previous: null`. */
-  readonly paths?: readonly string[] | undefined;
   /** Only for data that nothing writes. */
   readonly stored?: StoredContents | undefined;
   /**

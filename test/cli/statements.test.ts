@@ -5,11 +5,15 @@ import { statusOf } from '#cli/commands/status.ts';
 import { summarizeData } from '#cli/commands/task/summaries.ts';
 import { whyNeverPlaced } from '#core/master/place-on-cluster.ts';
 import { whatIf } from '#core/master/what-if.ts';
+import { createCatalog } from '#core/state/catalog.ts';
+import { backupCore } from '#features/data/backup/core.ts';
 import { formerNames, peerName, withNames } from '#core/state/peer-name.ts';
 import { openVolume } from '#features/data/replication/core/commands.ts';
 import { VERSION_SETTING } from '#model/cluster-version.ts';
 import type { NodeFacts, ReplicaFact } from '#model/facts.ts';
-import { nodeId, taskId } from '#model/ids.ts';
+import { hostPathSetOf } from '#model/host-path-backups.ts';
+import { commitHostPathBackup, declareHostPath } from '#features/data/backup/core-host-paths.ts';
+import { nodeId, taskId, wallMs } from '#model/ids.ts';
 import { memoryWarnings } from '#model/task-document-warnings.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { nodeCondition } from '#services/api/node-condition.ts';
@@ -102,8 +106,8 @@ describe('each kind of data location', () => {
     ['backed up, never ran', () => withTask(BACKED_UP, 'waits'), /none yet/, 0, /^$/],
     ['backed up, never started', () => withTask(BACKED_UP, 'cannot start'), /none yet/, 0, /never backed up/],
     ['a second replica never ran', () => withTask({ ...BACKED_UP, replicas: 2 }, 'saved'), /^backup /, 0, /is there/],
-    ['a host path', () => withTask(PINNED), /^-$/, 0, /ALONE .*everything.*\n.*only n1 has \/srv\/x/],
-    ['a host path, stopped', () => withTask(PINNED, 'stopped'), /^-$/, 0, /^No other machine .*t\.0/],
+    ['a host path', () => withTask(PINNED), /PATH NOT BACKED UP/, 1, /ALONE .*everything.*\n.*only n1 has \/srv\/x/],
+    ['a host path, stopped', () => withTask(PINNED, 'stopped'), /PATH NOT BACKED UP/, 1, /^No other machine .*t\.0/],
     ['a share', () => withTask(shared), /^-$/, 0, /on a share +now +unflushed writes/],
     ["its group's replicated volume", () => withTask(member), /in sync 2\/2/, 0, /in sync +now +unflushed writes/],
   ])('%s', (_, make, summary, atRisk, loss) => {
@@ -115,13 +119,12 @@ describe('each kind of data location', () => {
 
   it.each<[string, Options, number, RegExp]>([
     ['in sync, with too few copies of its backup', {}, 0, /n2 .*in sync +now +unflushed writes .*has an in-sync copy/],
-    ['in sync, with a host path', { spec: PINNED }, 0, /in sync +now +its host paths.*\n.*only n1 has \/srv\/x/],
+    ['in sync, with a host path', { spec: PINNED }, 1, /in sync +now +its host paths.*\n.*only n1 has \/srv\/x/],
     ['in sync, but its copies differ', { status: { differingPieces: 1 } }, 1, /in sync/],
     ['degraded', { dead: [N2] }, 1, /nowhere .*NO IN-SYNC COPY .*writes since the backup/],
   ])('replicated: %s', (_, options, atRisk, loss) => {
     const c = upgraded(options);
-    const hostPaths = options?.spec === PINNED && { onHostPaths: 1 };
-    expect(status([c.taskView()]).data).toEqual({ tasks: 1, atRisk, ...hostPaths });
+    expect(status([c.taskView()]).data).toEqual({ tasks: 1, atRisk });
     expect(whatIfText(c, 'db')).toMatch(loss);
   });
 
@@ -132,8 +135,33 @@ describe('each kind of data location', () => {
     expect(whatIfText(c, 'm')).toContain('see t');
   });
 
-  it('status names host paths beside the data that it counts', () => {
-    expect(status([withTask(PINNED).taskView('t')]).data).toEqual({ tasks: 0, atRisk: 0, onHostPaths: 1 });
+  it('status names the host paths with backup: off beside the data that it counts', () => {
+    const c = withTask({ ...PINNED, noBackup: true });
+    expect(status([c.taskView('t')]).data).toEqual({ tasks: 0, atRisk: 0, onHostPaths: 1 });
+  });
+
+  it("the machine's own paths hold no data", () => {
+    const binds = ['/var/log', '/run/app.sock', '/dev/dri'].map((source) => ({ ...BIND, source, target: source }));
+    expect(status([withTask({ ...PINNED, binds }).taskView('t')]).data).toEqual({ tasks: 0, atRisk: 0 });
+  });
+
+  it('a host path is at risk until another machine has its backup', () => {
+    const c = withTask(PINNED);
+    c.run({ type: 'setting.set', key: VERSION_SETTING, value: '15' });
+    Object.assign(c.state, { catalog: createCatalog([backupCore]) });
+    const meta = { by: N1, at: wallMs(0) };
+    const set = hostPathSetOf(N1, BIND.source);
+    const hostPath = { node: N1, path: BIND.source, mountPoint: '/', policy: { everyMs: 60_000, copies: 2, keep: 5 } };
+    c.run(declareHostPath.create(meta, { set, hostPath, constraints: [] }));
+    expect(summarizeData(c.taskView('t'))).toBe('NO BACKUP YET');
+    const first = { ...taken(1, 1, 1), source: N1, parent: null, holders: [N1] };
+    c.run(commitHostPathBackup.create(meta, { set, backup: first }));
+    expect(summarizeData(c.taskView('t'))).toBe('ONE MACHINE');
+    expect(status([c.taskView('t')]).data.atRisk).toBe(1);
+    const second = { ...taken(2, 1, 2), source: N1, parent: first.root, holders: [N2, N3] };
+    c.run(commitHostPathBackup.create(meta, { set, backup: second }));
+    expect(status([c.taskView('t')]).data).toEqual({ tasks: 1, atRisk: 0 });
+    expect(whatIfText(c, 't')).toMatch(/in a backup .*writes since the backup/);
   });
 
   it('what-if promises no start of a task that is failing', () => {

@@ -25,7 +25,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('the kinds of mounts', { timeou
     stop_signal: 'SIGKILL',
     volumes,
   });
-  const up = 'task-org up --wait --storage /fonts=copied';
+  const up = 'task-org up --wait --storage /fonts=copied --storage /media=copied';
   const pin = '--storage /local=pinned';
 
   beforeAll(async () => {

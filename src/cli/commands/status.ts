@@ -163,7 +163,7 @@ export function statusOf(
   const { rebootProgress } = tasks;
   const items = realTasks(tasks.items);
   const atRisk = items.filter((task) => dataRiskOf(task)?.isSafe === false).length;
-  const onHostPaths = items.filter(({ hostPaths }) => hostPaths !== undefined).length;
+  const onHostPaths = items.filter(({ hostPathBackups }) => hostPathBackups?.some(({ isOff }) => isOff)).length;
   const outdated = items.flatMap(({ name, newerImage }) => (newerImage ? name : []));
   return {
     hasQuorum: cluster.quorum.ok,
@@ -214,7 +214,7 @@ function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void 
   const { onHostPaths } = data;
   if (onHostPaths)
     print(
-      `          not counted: host paths of ${onHostPaths} ${onHostPaths === 1 ? 'task' : 'tasks'}, which are in no backup`,
+      `          not counted: host paths of ${onHostPaths} ${onHostPaths === 1 ? 'task' : 'tasks'} with backup: off`,
     );
   for (const line of copyLines(status, Date.now())) print(cutToWidth(escapeLine(line), width));
   print('');

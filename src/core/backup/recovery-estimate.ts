@@ -17,7 +17,8 @@ import type { ClusterState } from '../state/types.ts';
 /** Copies to keep of data whose task was removed or no longer has a backup policy. */
 export const DEFAULT_COPIES = 2;
 
-export function runsOn(state: Pick<ClusterState, 'tasks'>, { id, taskId }: DataSetRecord): NodeId | null {
+export function runsOn(state: Pick<ClusterState, 'tasks'>, { id, taskId, hostPath }: DataSetRecord): NodeId | null {
+  if (hostPath !== undefined) return hostPath.node;
   const slotState = state.tasks.get(taskId)?.slots[partsOfDataSet(id).slot]?.state;
   return slotState?.kind === 'assigned' ? slotState.node : null;
 }

@@ -23,6 +23,8 @@ import { isCopy } from '#model/task-copy.ts';
 import { allowedOn } from '../scheduling/host-filters.ts';
 import type { Candidate, PlacementRequest } from '../scheduling/types.ts';
 import { hostAccessOf } from '../state/host-grants.ts';
+import { backupOfLostPath } from '../state/host-path-data.ts';
+import { copyBackCommand, writtenDataBinds } from '#model/host-path-backups.ts';
 import { pinnedMachines } from '../state/host-pins.ts';
 import { peerName } from '../state/peer-name.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -80,6 +82,7 @@ export function withHostPaths(
       (users && request.pin === undefined
         ? firstPlacementProblem(users, candidate, candidates, machines)
         : undefined) ??
+      lostDataProblem(state, request.spec, candidate) ??
       request.spec.binds?.map((bind) => bindProblem(request, bind, users, candidate, machines)).find(Boolean);
     const problems = candidates.map((candidate) => [candidate.id, problemOn(candidate)] as const);
     return { ...request, pathProblems: new Map(problems.flatMap(([id, text]) => (text ? [[id, text]] : []))) };
@@ -126,6 +129,19 @@ function emptyProblem(path: string, { hostAccess }: Candidate, machines: readonl
   return unknown && `waits for ${unknown.name} to look at ${path}`;
 }
 
+/** After its machine was removed, or the cluster was restored, a path's files are only in its backups. */
+function lostDataProblem(state: ClusterState, spec: TaskSpec, { hostAccess }: Candidate): string | undefined {
+  if (isPerMachine(spec)) return undefined;
+  for (const { source } of writtenDataBinds(spec)) {
+    const kind = kindOn({ access: hostAccess }, source);
+    const lost = kind === 'empty' || kind === 'missing' ? backupOfLostPath(state, source) : undefined;
+    if (lost === undefined) continue;
+    const copy = copyBackCommand(lost.id, source, lost.hostPath?.isFile);
+    return `has nothing in ${source}, whose files are in a backup; stop the task, run there: ${copy}, and start it; or start empty after task-org volume rm ${lost.id}`;
+  }
+  return undefined;
+}
+
 function bindProblem(
   { spec, pin }: PlacementRequest,
   bind: Bind,
@@ -144,7 +160,7 @@ function bindProblem(
     return problem ?? (kind === 'missing' && !mayCreate(bind) ? `has no ${source}; create it on the share` : undefined);
   }
   if (report?.problem !== undefined) return report.problem;
-  if (kind === 'empty' && readOnly && spec.stack !== undefined && isDataPath(source) && !isShared && !isChosen)
+  if (kind === 'empty' && readOnly && isDataPath(source) && !isShared && !isChosen)
     return emptyProblem(source, candidate, machines);
   if (kind !== undefined && kind !== 'missing') return undefined;
   if (kind === undefined || !mayCreate(bind)) return `has no ${source}; create it there`;

@@ -1,9 +1,8 @@
 import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
-import { writtenHostPaths } from '#model/host-access.ts';
 import type { DurationMs, NodeId, TaskId } from '#model/ids.ts';
 import { whyItWaits } from '#model/machine-ties.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
-import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
+import { isExclusive } from '#model/task-spec.ts';
 import { describeHost, hostsOf } from '#model/task-mounts.ts';
 import { isCopy } from '#model/task-copy.ts';
 import {
@@ -20,7 +19,6 @@ import type { Placement, Rejection } from '../scheduling/types.ts';
 import { dataLocation, dataSetLocation } from '../state/data-location.ts';
 import { folderSetOf, lastMachineOf, whySetWaitsFor } from '../state/folder-sets.ts';
 import { taskNamed } from '../state/task-named.ts';
-import { pinningPaths } from '../state/host-pins.ts';
 import { jobOf, slotLabel } from '../state/preemption.ts';
 import { replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState, TaskSlot } from '../state/types.ts';
@@ -274,10 +272,6 @@ export function runningOn(state: ClusterState, node: NodeId): TaskSlot[] {
   return found.sort((a, b) => a.task.acceptedIndex - b.task.acceptedIndex || a.slot.slot - b.slot.slot);
 }
 
-/** The host paths that the task writes to and that only its machine has. No backup or replication covers them. */
-export const pinnedData = (spec: TaskSpec): string[] =>
-  pinningPaths(spec).filter((path) => writtenHostPaths(spec).includes(path));
-
 /** What survives of a slot's data. `stuck`: no remaining machine has the backup or an in-sync copy. */
 function dataLeft(
   state: ClusterState,
@@ -287,7 +281,6 @@ function dataLeft(
   const data = dataLocation(state, task, slot);
   if (data.kind === 'replicated' && data.intact.some(isLeft)) return { kind: 'in-sync', stuck: false };
   if (data.kind === 'shared') return { kind: 'shared', stuck: false };
-  if (data.kind === 'none' && pinnedData(task.spec).length > 0) return { kind: 'only-there', stuck: false };
   // The loss of a group's volume is reported with its owner.
   if (data.kind === 'none' || (data.kind === 'replicated' && data.isShared))
     return { kind: data.leftBehind.length > 0 ? 'only-there' : 'none', stuck: false };

@@ -8,6 +8,7 @@ import {
   type DataSetId,
   type DataSetRecord,
   dataSetOf,
+  type HostPathRecord,
   newestBackup,
   partsOfDataSet,
   type TakenBackup,
@@ -62,6 +63,9 @@ export function ownerOf(state: ClusterState, set: DataSetId): TaskSlot | undefin
   const slot = task?.slots[number];
   return task === undefined || slot === undefined ? undefined : { task, slot };
 }
+
+export const policyOfSet = (state: ClusterState, set: DataSetRecord): HostPathRecord['policy'] | undefined =>
+  set.hostPath?.policy ?? ownerOf(state, set.id)?.task.spec.backup;
 
 export function backupCommit(change: Change, command: CommandOf<'backup.commit'>): ApplyResult {
   const { taskId, slot, set, backup, laidIn, volumeId } = command;
@@ -211,7 +215,7 @@ function keepOf({ spec: { backup }, desired }: TaskRecord): Retention | undefine
 }
 
 /** `keep` is undefined if the task no longer has a backup policy. No backup expires then. */
-function addNewest(
+export function addNewest(
   change: Change,
   keep: Retention | undefined,
   known: DataSetRecord,
@@ -231,7 +235,7 @@ function addNewest(
     others = holdIfShrunk(change, others, former, backup);
   if (backup.chosen) others = afterRestore(others);
   else if (former?.root === backup.parent && clusterSupports(change.state, REWRITES_VERSION)) {
-    const everyMs = ownerOf(change.state, known.id)?.task.spec.backup?.everyMs ?? 0;
+    const everyMs = policyOfSet(change.state, known)?.everyMs ?? 0;
     others = holdIfRewritten(change, others, { former, next: backup, everyMs });
   }
   const { pinned, held, instants } = find(known, backup.root) ?? {};

@@ -4,7 +4,7 @@ import { LIMITS } from '#model/limits.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { thinnable, thinnedTimes, withInstants } from './backup-retention.ts';
-import { ownerOf } from './apply-data.ts';
+import { policyOfSet } from './apply-data.ts';
 import { addEvent, putDataSet } from './change.ts';
 import type { Change, CommandOf } from './types.ts';
 import { peerName } from './peer-name.ts';
@@ -27,7 +27,7 @@ export function backupPin(change: Change, { set, root }: CommandOf<'backup.pin'>
 export function backupThin(change: Change, { set, roots, by }: CommandOf<'backup.thin'>): ApplyResult {
   const known = change.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
-  const policy = ownerOf(change.state, set)?.task.spec.backup;
+  const policy = policyOfSet(change.state, known);
   const removed = thinnable(known, policy, change.at).filter((b) => roots.includes(b.root));
   if (removed.length === 0) return OK;
   const times = [...thinnedTimes(known, policy), ...removed.map(({ at }) => at)];

@@ -1,5 +1,6 @@
 import { CHAIN_LABEL } from '#model/chain-label.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { writtenDataBinds } from '#model/host-path-backups.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { DEFAULT_TIERS } from '#model/retention.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
@@ -47,7 +48,8 @@ const isBackupOff = (spec: TaskSpec): boolean =>
 
 /** Records that a task without backups is to get none, where that would not be evident. */
 export function withoutDefaultBackup(state: ClusterState, spec: TaskSpec): TaskSpec {
-  const mayGetThem = spec.runtime === 'docker' && mayOwnLastingData(spec) && !isBackupOff(spec);
+  const hasDefault = mayOwnLastingData(spec) ? !isBackupOff(spec) : writtenDataBinds(spec).length > 0;
+  const mayGetThem = spec.runtime === 'docker' && hasDefault;
   return mayGetThem && clusterSupports(state, PROTECTION_VERSION) ? { ...spec, noBackup: true } : spec;
 }
 

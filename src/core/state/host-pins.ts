@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { pinningHostPaths } from '#model/host-access.ts';
+import { pinningHostPaths, withoutReadData } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -12,9 +12,11 @@ import { defineRecord } from './descriptors.ts';
 import { taskNamed } from './task-named.ts';
 import type { Change, ClusterState } from './types.ts';
 
-// A pin keeps a slot on the machine whose host paths it writes to. Pins are stored by task name and outlive the task.
+// A pin keeps a slot on the machine whose host paths hold its data. Pins are stored by task name and outlive the task.
 
 const MAX_PATHS = 64;
+/** First records version in which a path that is only read pins too. */
+const READ_PINS_VERSION = 15;
 
 /** By `NAME.SLOT`. */
 export const hostPins = defineRecord({
@@ -32,11 +34,15 @@ export const hostPins = defineRecord({
 });
 
 /** An explicit `onNodeLoss: reschedule` declares the paths to be shared storage. */
-export const pinningPaths = (spec: TaskSpec): string[] =>
-  spec.onNodeLoss === 'wait' && spec.mode !== 'global' && !isCopy(spec) ? pinningHostPaths(spec) : [];
+export function pinningPaths(spec: TaskSpec): string[] {
+  if (spec.onNodeLoss !== 'wait' || spec.mode === 'global' || isCopy(spec)) return [];
+  // A job's attempts go to any machine that has its input.
+  return pinningHostPaths(spec.job === undefined ? spec : withoutReadData(spec));
+}
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
-  pinPaths(change, { task: spec.name, slot, node }, pinningPaths(spec));
+  const pinning = clusterSupports(change.state, READ_PINS_VERSION) ? spec : { ...spec, ...withoutReadData(spec) };
+  pinPaths(change, { task: spec.name, slot, node }, pinningPaths(pinning));
 }
 
 export function pinPaths(

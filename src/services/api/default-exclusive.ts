@@ -8,6 +8,10 @@ import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 const servesNobody = (spec: TaskSpec): boolean =>
   spec.ports.length === 0 && spec.domains === undefined && spec.mode !== 'global';
 
+/** Of a spec that `withDefaultExclusivity` has returned, it means that its machines cannot stop it in time. */
+export const isWorkerByDefault = (spec: TaskSpec, given: { readonly onPartition?: unknown }): boolean =>
+  given.onPartition === undefined && !isExclusive(spec) && servesNobody(spec);
+
 /**
  * Makes a single replica without a port or a domain exclusive, unless its document has `onPartition`. It stays so when it is scaled up,
  * which therefore replaces no replica. Where its machines cannot stop a replica in time, it waits for a lost machine instead.
@@ -19,7 +23,7 @@ export function withDefaultExclusivity(
   before: TaskSpec | undefined,
 ): TaskSpec {
   const given = isRecord(document) ? document : {};
-  if (given.onPartition !== undefined || isExclusive(spec) || !servesNobody(spec)) return spec;
+  if (!isWorkerByDefault(spec, given)) return spec;
   const exclusive: TaskSpec = { ...spec, onPartition: 'stop' };
   const wasWorker = before !== undefined && isExclusive(before) && servesNobody(before);
   if (spec.replicas > 1) return wasWorker ? exclusive : spec;

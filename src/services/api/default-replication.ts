@@ -78,8 +78,9 @@ export function withDefaultReplication(
 
 /** Records what the document rules out, so that no default adds it later. */
 function withOwnersChoices(state: ClusterState, spec: TaskSpec, given: Fields): TaskSpec {
-  if (!clusterSupports(state, PROTECTION_VERSION) || !mayOwnLastingData(spec)) return spec;
+  if (!clusterSupports(state, PROTECTION_VERSION)) return spec;
   const refusesBackups = given.backup !== undefined && !asksForBackup(given.backup);
+  if (!mayOwnLastingData(spec)) return refusesBackups ? withoutDefaultBackup(state, spec) : spec;
   // Protecting its image's volumes would make it exclusive.
   const mayRunTwice = spec.runtime === 'docker' && ownDataVolumes(spec).length === 0 && given.onPartition === 'keep';
   const isNone = given.replication !== undefined || (mayRunTwice && !refusesBackups);

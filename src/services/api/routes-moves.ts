@@ -118,13 +118,9 @@ function expectDataGoesAlong(state: ClusterState, task: TaskRecord): void {
   const { name, group } = task.spec;
   const hostPaths = pinningPaths(task.spec);
   if (hostPaths.length > 0)
-    throw new TaskOrgError(
-      'refused',
-      `${name} writes to ${hostPaths.join(', ')} of its machine, which would stay behind`,
-      {
-        hint: `copy the files yourself, then: task-org migrate ${name} --to NODE --without-data`,
-      },
-    );
+    throw new TaskOrgError('refused', `${name} uses ${hostPaths.join(', ')} of its machine, which would stay behind`, {
+      hint: `copy the files yourself, then: task-org migrate ${name} --to NODE --without-data`,
+    });
   const paths = dataLocation(state, task).leftBehind;
   if (paths.length === 0) return;
   if (group !== undefined)

@@ -141,7 +141,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
   const lookAtOne = async (task: TaskRecord): Promise<Look> => {
     const answers = await Promise.all([
       waits(ctx, task) || isStuck(task) ? ctx.waiting(task.id) : new Map(),
-      task.spec.backup === undefined ? new Map() : ctx.data.looks(),
+      (task.spec.backup ?? task.spec.binds) === undefined ? new Map() : ctx.data.looks(),
       ctx.views.ask(task),
     ]);
     return { ...look(peer, ...answers), taskFields: ctx.views.taskFields() };
@@ -305,6 +305,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
         ...(noMajority !== undefined && { noMajority }),
         ...(faults.size > 0 && { faults: [...faults] }),
         ...(view.data?.error && { backup: view.data.error }),
+        ...(view.hostPathBackups && { hostPathBackups: view.hostPathBackups }),
         ...l.views.whyFields(task, l.waiting.get(task.id)?.rejections ?? []),
         decisions: viewDecisions(peer, task),
         ...(lastOutput && { lastOutput }),

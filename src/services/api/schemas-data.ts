@@ -103,6 +103,19 @@ export const TaskDataView = Type.Object({
 export type TaskDataView = Static<typeof TaskDataView>;
 
 /** A slot's replicated volume. The optional fields come from the primary, and are absent if it has not reported. */
+const HostPathView = Type.Object({
+  path: Type.String(),
+  node: Type.String(),
+  set: Type.String({ description: 'the data set that holds its backups' }),
+  isFile: Type.Optional(Type.Boolean()),
+  isOff: Type.Optional(Type.Boolean({ description: 'the task has backup: off' })),
+  isAway: Type.Optional(Type.Boolean({ description: 'its machine does not answer' })),
+  next: Type.Optional(Type.String({ description: 'the command that copies its newest backup to the path' })),
+  data: TaskDataView,
+});
+export type HostPathView = Static<typeof HostPathView>;
+const HostPathBackups = Type.Optional(Type.Array(HostPathView, { description: 'the host paths in which it has data' }));
+
 export const ReplicationView = Type.Object({
   state: Type.String({ description: 'starting | in-sync | catching-up | degraded' }),
   primary: Nullable(Type.String({ description: 'the machine that mounts the volume, or did so last' })),
@@ -168,6 +181,9 @@ export const VolumeView = Type.Object({
   slot: Type.Number(),
   removed: Type.Boolean({ description: 'its task is gone; the next one of that name finds the data' }),
   volumes: Type.Array(Type.Object({ name: Type.String(), path: Type.String(), label: Type.Optional(Label) })),
+  hostPath: Type.Optional(
+    Type.Object({ path: Type.String(), node: Type.String() }, { description: 'the host path whose backups these are' }),
+  ),
   filesOf: Type.Optional(
     Type.Object({ task: Type.String(), label: Label }, { description: 'for uploaded project files: a mount of them' }),
   ),
@@ -285,7 +301,10 @@ export const LossView = Type.Object({
     description:
       'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone) | in-sync (another in-sync copy has every write) | backup-only (no in-sync copy would be left) | shared (on shared storage alone)',
   }),
-  hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on the lost machine, and in no backup' })),
+  hostPaths: Type.Optional(
+    Type.Array(Type.String(), { description: 'written on the lost machine, and in no backup elsewhere' }),
+  ),
+  hostPathBackups: HostPathBackups,
   containerData: Type.Optional(Type.Array(Type.String(), { description: 'in its container there, outside volumes' })),
   dataOwner: Type.Optional(Type.String({ description: 'the task with which the loss of its volumes is reported' })),
   recoveryPointAt: Nullable(Type.Number()),
@@ -399,8 +418,17 @@ export const MACHINE_LOSS_FIELDS = {
         'it would wait for its machine, because its volumes are not converted yet, or that machine or its settings rule replication out',
     }),
   ),
-  hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on its machine, and in no backup' })),
+  hostPaths: Type.Optional(
+    Type.Array(Type.String(), { description: 'written on its machine, and in no backup elsewhere' }),
+  ),
+  hostPathBackups: HostPathBackups,
   isTiedToMachine: Type.Optional(
     Type.Boolean({ description: "it uses its machine's devices, Docker or address, and waits for it" }),
   ),
+};
+
+/** What `why` says about a task's backups. */
+export const BACKUP_REASONS = {
+  backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
+  hostPathBackups: HostPathBackups,
 };

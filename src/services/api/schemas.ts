@@ -4,6 +4,7 @@ import { LastOutput } from '#model/last-output.ts';
 import { OffsiteCopyView } from '#model/offsite-views.ts';
 import { OUTAGE_PHASES } from '#model/outage.ts';
 import {
+  BACKUP_REASONS,
   MACHINE_LOSS_FIELDS,
   Nullable,
   OnlyCopiesView,
@@ -359,7 +360,7 @@ export const WhyView = Type.Object({
   noMajority: Type.Optional(
     Type.String({ description: 'why this peer has no majority, and what follows for the task' }),
   ),
-  backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
+  ...BACKUP_REASONS,
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
   git: Type.Optional(Type.Array(Type.String(), { description: "its stack's commit, and what waits or has failed" })),
   ...SHARE_FIELDS,

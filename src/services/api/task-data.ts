@@ -30,7 +30,7 @@ import { mountPointsOf } from './mount-points.ts';
 // What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
 export type LastLooks = ReadonlyMap<DataSetId, LastBackup>;
-type Sight = Pick<Peer, 'self' | 'state' | 'members' | 'facts'>;
+export type Sight = Pick<Peer, 'self' | 'state' | 'members' | 'facts'>;
 
 export const isThere =
   (peer: Pick<Peer, 'self' | 'members'>) =>
@@ -112,7 +112,7 @@ export function viewSlotData(
     ...copiesOf(
       { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) },
       newest,
-      task === undefined || (known && task.spec.group) ? undefined : (task.spec.backup ?? { copies: 0 }),
+      task === undefined || (known && task.spec.group) ? known?.hostPath?.policy : (task.spec.backup ?? { copies: 0 }),
       known,
     ),
     ...historyOf(task),
@@ -125,7 +125,7 @@ export function viewSlotData(
     ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
-    recoveryMs: recoveryMsOf(peer, set, known, task, look),
+    recoveryMs: known?.hostPath ? null : recoveryMsOf(peer, set, known, task, look),
     branches: known?.branches.length ?? 0,
     error: withNames(peer.state(), look?.error ?? ''),
   };

@@ -1,9 +1,10 @@
 import { activeVolume, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { needOfTasks } from '#model/needs.ts';
 import { copiesOf } from '#core/backup/whole-backups.ts';
-import { pinnedData, type WhatIf } from '#core/master/what-if.ts';
+import type { WhatIf } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
+import { isInUse } from '#core/state/host-path-data.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import {
@@ -30,6 +31,8 @@ import type { FeatureViews } from './feature-views.ts';
 import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
+import { isOnlyThere } from './host-path-text.ts';
+import { hostPathFields, viewHostPaths } from './views-host-paths.ts';
 import { dataOwner, findTask, named, nodeName } from './views.ts';
 
 // Backups, branches and data sets as people and programs see them, and found by what they type.
@@ -123,7 +126,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
   const cluster = { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) };
   const all = [...set.backups.toReversed(), ...set.branches.toReversed()];
   const view = (b: BackupRecord | BranchRecord): BackupView => {
-    const { copies, copiesWanted } = copiesOf(cluster, b, task?.spec.backup, set);
+    const { copies, copiesWanted } = copiesOf(cluster, b, task?.spec.backup ?? set.hostPath?.policy, set);
     return {
       id: b.root,
       set: id,
@@ -160,12 +163,14 @@ export function viewVolume(
   { id, set, task, slot }: SlotData,
 ): VolumeView {
   const slotState = task?.slots[slot]?.state;
+  const hostPath = set?.hostPath;
   const newest = newestBackup(set);
   return {
     id,
     task: partsOfDataSet(id).taskName,
     slot,
-    removed: task === undefined,
+    removed: task === undefined && !(hostPath && isInUse(peer.state(), hostPath)),
+    ...(hostPath && { hostPath: { path: hostPath.path, node: nodeName(peer, hostPath.node) } }),
     volumes: (task === undefined ? [] : volumesOf(task)).map(({ name, path }) => ({ name, path })),
     node: slotState?.kind === 'assigned' ? nodeName(peer, slotState.node) : null,
     files: newest?.files ?? 0,
@@ -187,13 +192,16 @@ export const viewDrill = (peer: Peer, set: DataSetId, { root, by, error, ...rest
 });
 
 /** The slots that ran last on the named machine, have stopped, and left data there that has no backup. */
-function idleWithoutBackup(peer: Peer, node: string): DataSetId[] {
+function idleWithoutBackup(peer: Peer, looks: LastLooks, node: string): DataSetId[] {
   const state = peer.state();
   const id = state.peerNames.get(node);
   return [...state.tasks.values()].flatMap((task) => {
-    if (id === undefined || dataLocation(state, task).leftBehind.length + pinnedData(task.spec).length === 0) return [];
     const idle = task.slots.filter((slot) => task.desired === 'stopped' || slot.state.kind !== 'assigned');
-    return idle.filter((slot) => lastHolder(task, slot) === id).map(({ slot }) => dataSetOf(task.spec.name, slot));
+    const here = idle.filter((slot) => id !== undefined && lastHolder(task, slot) === id);
+    if (here.length === 0) return [];
+    const isLost =
+      dataLocation(state, task).leftBehind.length > 0 || viewHostPaths(peer, looks, task, here).some(isOnlyThere);
+    return isLost ? here.map(({ slot }) => dataSetOf(task.spec.name, slot)) : [];
   });
 }
 
@@ -210,7 +218,7 @@ export function viewWhatIf(
     items: found.losses.map((l) => {
       const id = dataSetOf(l.task.spec.name, l.slot);
       const isPerMachine = l.task.spec.managed && l.task.spec.mode === 'global' && l.to === null;
-      const hostPaths = pinnedData(l.task.spec);
+      const onHost = hostPathFields(viewHostPaths(peer, looks, l.task, l.task.slots.slice(l.slot, l.slot + 1)));
       const { containerData } = views?.slotFields(l.task, l.slot) ?? {};
       const needBytes = needOfTasks([l.task]).memoryBytes;
       const owner = l.data === 'none' && l.task.spec.group !== undefined ? dataOwner(peer, l.task) : undefined;
@@ -221,8 +229,8 @@ export function viewWhatIf(
         runsOn: l.to === null ? null : nodeName(peer, l.to),
         reason: isPerMachine ? 'needs no replacement: each machine runs its own' : named(peer, l.reason),
         rejections: isPerMachine ? [] : l.rejections.map((r) => named(peer, r.reason)),
-        data: l.data,
-        ...(hostPaths.length > 0 && { hostPaths }),
+        data: l.data === 'none' && onHost.hostPaths ? 'only-there' : l.data,
+        ...onHost,
         ...(containerData && { containerData }),
         ...(owner && { dataOwner: owner.spec.name }),
         recoveryPointAt: viewSlotData(peer, looks, id, peer.state().dataSets.get(id), l.task).recoveryPointAt,
@@ -247,6 +255,6 @@ export function viewWhatIf(
         replicas: replicas.map(({ task: _task, node, ...one }) => ({ ...one, node: node && nodeName(peer, node) })),
       })),
     }),
-    onlyThere: [...new Set([...found.onlyThere, ...idleWithoutBackup(peer, node)])],
+    onlyThere: [...new Set([...found.onlyThere, ...idleWithoutBackup(peer, looks, node)])],
   };
 }

@@ -1,4 +1,4 @@
-import { pinnedData } from '#core/master/what-if.ts';
+import { hostPathFields, viewHostPaths } from './views-host-paths.ts';
 import { adoptionPhase } from '#core/state/adoptions.ts';
 import { describeUnsavedData, machineWithUnsavedData } from '#core/state/unsaved-data.ts';
 import { groupOwner } from '#core/state/groups.ts';
@@ -273,7 +273,6 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
   const faulty = slots.find(({ fault }) => fault);
   const state = taskState(task, slots);
   const [data, unprotected] = [viewTaskData(l.peer, l.looks, task), dataLocation(l.peer.state(), task).leftBehind];
-  const hostPaths = pinnedData(task.spec);
   const fields = l.taskFields?.(task);
   const isEmpty = (slot: SlotRecord): boolean =>
     hasNoDataYet(l.peer, task, slot, placedReplica(l.peer, task, slot, l.replicaOf, l.provisional)?.fact);
@@ -315,7 +314,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
       task.slots.every(isEmpty) && { noDataYet: true }),
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
     unprotected: [...unprotected],
-    ...(hostPaths.length > 0 && { hostPaths }),
+    ...hostPathFields(viewHostPaths(l.peer, l.looks, task)),
     ...(keptTieOf(task.spec) !== undefined && { isTiedToMachine: true }),
     ...fields,
   };

@@ -2,6 +2,7 @@ import { isLargeData, LEASES_VERSION } from '#core/backup/holders.ts';
 import { backupOf, type ChunkId, type DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { isHostPathSet } from '#model/host-path-backups.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
 import { startRounds } from '#services/rounds.ts';
@@ -9,7 +10,7 @@ import { type Leased, type LeaseRequest, MAX_LEASE_MS } from '../transfer/chunk-
 import { PIN_MS } from '../transfer/chunk-streams.ts';
 import type { LargeSnapshots } from './large-types.ts';
 import type { SnapshotLeases } from './snapshot-leases.ts';
-import type { SpaceKeeper } from './space-keeper.ts';
+import { type SpaceKeeper, spareBytesOf } from './space-keeper.ts';
 import type { BlobDeps } from './types.ts';
 
 // Transfers the large snapshots of data sets at a cost that follows their change. ../README.md says why no chunk can be collected
@@ -30,10 +31,23 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases, spa
   const unreleased = new Set<string>();
   const senderOf = (isRepair = false): string => (isRepair ? `${peer.self} repair` : peer.self);
 
+  async function expectSpare(bytes: number, signal: AbortSignal): Promise<void> {
+    const spareBytes = spareBytesOf(await store.usage(signal));
+    if (spareBytes <= Math.max(0, bytes))
+      throw new TaskOrgError('too_large', `it can spare ${formatBytes(spareBytes)}`, {
+        retryable: true,
+        hint: ROOM_HINT,
+      });
+  }
+
   exchange.serveLeases(async ({ key, sender, root, base, needBytes, forMs }, signal) => {
     const isStored = base !== null && (await store.has([base], 0, signal))[0] === true;
     const isKnown = isStored || leases.all().some((one) => one.key === key && one.owner !== CHECKPOINT);
-    if (!isKnown && forMs > 0) {
+    if (isHostPathSet(key)) {
+      // It may have grown by any amount, so each new backup of it asks again.
+      const heldBytes = isStored ? (backupOf(setOf(key), base)?.sizeBytes ?? 0) : isKnown ? needBytes : 0;
+      if (forMs > 0 && (!isKnown || root === null)) await expectSpare(needBytes - heldBytes, signal);
+    } else if (!isKnown && forMs > 0) {
       await space.makeRoom({ use: 'backup', bytes: needBytes }, signal);
       const { availableBytes } = await store.usage(signal);
       const sizes = `it has room for ${formatBytes(availableBytes)}, and needs ${formatBytes(needBytes)}`;

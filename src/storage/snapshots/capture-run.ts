@@ -1,6 +1,6 @@
 import type { ChunkId, DataPart } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { bytesOfName, printable } from '#model/file-names.ts';
+import { printable } from '#model/file-names.ts';
 import type { MeetingAnswer } from '#model/instants.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type { Capture, CaptureRequest } from '#ports/data-trees.ts';
@@ -11,12 +11,13 @@ import { type Contents, type ContentChunker, PACKED_BYTES } from './contents.ts'
 import { changesIn, flushChanges } from './flush-changes.ts';
 import { unchangedContents } from './index-cache.ts';
 import { IndexWriter, type PartTree } from './index-writer.ts';
+import { scannedPaths } from './measure.ts';
 import { type ScanCache, type Mounts, saveScanCache } from './scan-cache.ts';
 import type { PartWatch } from './part-watch.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
 import { removeSegments, type SegmentedCache, saveSegmentedCache } from './segmented-cache.ts';
-import { type FileStat, flushFilesystem, openFile, statAt, textOf, writeDirtyPages, xattrsOf } from './system-calls.ts';
+import { type FileStat, flushFilesystem, openFile, statAt, writeDirtyPages, xattrsOf } from './system-calls.ts';
 import { TrackedScan } from './tracked-scan.ts';
 import {
   changedSince,
@@ -57,6 +58,7 @@ export interface CaptureJob {
   readonly parts: readonly DataPart[];
   readonly previous: ChunkId | null;
   readonly paths?: readonly string[] | undefined;
+  readonly excluded?: readonly string[] | undefined;
   readonly stored?: CaptureRequest['stored'];
   readonly unchanged?: CaptureRequest['unchanged'];
   readonly tracking?: CaptureRequest['tracking'];
@@ -120,6 +122,7 @@ export class CaptureRun {
   /** Entries that the pause checked; the others are checked after it. Undefined if it checked all. */
   #seen: ReadonlySet<TreeNode> | undefined;
   readonly #paths: ReadonlySet<string> | undefined;
+  readonly #excluded: ReadonlySet<string> | undefined;
   readonly #unchanged: ReadonlyMap<string, TreeNode['content']>;
   #files = 0;
   /** The number of entries that the scans have found changed, or could not prove unchanged. */
@@ -144,7 +147,8 @@ export class CaptureRun {
     this.#isCacheStale = start.isStale;
     this.#trackedScans = tracked?.parts.map((tree, i) => new TrackedScan(tree, tracker?.watches[i] as PartWatch)) ?? [];
     this.#job = job;
-    this.#paths = job.paths && new Set(job.paths.map((path) => textOf(bytesOfName(path))));
+    this.#paths = scannedPaths(job.paths);
+    this.#excluded = scannedPaths(job.excluded);
     this.#unchanged = unchangedContents(job, ctx.chunks);
     this.#contents = contents;
     this.#guard = guard;
@@ -234,7 +238,7 @@ export class CaptureRun {
     const all = newScan(only);
     for (const [i, part] of this.#parts.entries()) {
       const open = new OpenPath(part.root, part.path);
-      const scan = { ...newScan(only), seen: all.seen, paths: this.#paths };
+      const scan = { ...newScan(only), seen: all.seen, paths: this.#paths, excluded: this.#excluded };
       try {
         const tracked = this.#trackedScans[i];
         if (tracked === undefined) scanTree(part.root, open, this.#guard, scan);

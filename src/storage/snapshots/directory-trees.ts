@@ -90,6 +90,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       parts: request.parts,
       previous: request.previous,
       paths: request.paths,
+      excluded: request.excluded,
       stored: request.stored,
       unchanged: request.unchanged,
       tracking: request.tracking,
@@ -219,6 +220,10 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
     measureUpdate: (from, root, signal) =>
       flagged(signal, (flag) =>
         standbys.run(signal, (thread) => thread.call('measureUpdate', { from, root, flag }, NEVER)),
+      ),
+    measure: (selection, signal) =>
+      flagged(signal, (flag) =>
+        comparisons.run(signal, (thread) => thread.call('measure', { selection, flag }, NEVER)),
       ),
     measureLoss: (request, signal) =>
       flagged(signal, (flag) => standbys.run(signal, (thread) => thread.call('measureLoss', { request, flag }, NEVER))),

@@ -10,6 +10,8 @@ import type {
   TreeChange,
   TreeEntry,
   TreeFile,
+  TreeMeasure,
+  TreeSelection,
   UpdateResult,
   UpdateSize,
   WalkedPath,
@@ -32,6 +34,7 @@ import { type ChunkOutlet, postedChunks } from './posted-chunks.ts';
 import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
+import { measureTrees } from './measure.ts';
 import { mountsOf } from './mount-identity.ts';
 import { moveSegmentedCache } from './segmented-cache.ts';
 import { recordRestored, recordUnchanged } from './restore-cache.ts';
@@ -154,6 +157,10 @@ export class TreeWorkerMethods {
     readonly flag: Flag;
   }): UpdateSize {
     return measureUpdate(this.#chunks, from, root, guardOf(flag));
+  }
+
+  measure({ selection, flag }: { readonly selection: TreeSelection; readonly flag: Flag }): TreeMeasure {
+    return measureTrees(selection, guardOf(flag));
   }
 
   measureLoss({ request, flag }: { readonly request: LossRequest; readonly flag: Flag }): DataLoss {

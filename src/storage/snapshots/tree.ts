@@ -99,6 +99,8 @@ export interface Scan {
   readonly seen: Set<TreeNode>;
   /** If set, entries with other paths are treated as absent. */
   readonly paths?: ReadonlySet<string> | undefined;
+  /** These entries are left out without a system call, which could hang on a mount point. */
+  readonly excluded?: ReadonlySet<string> | undefined;
 }
 
 export const newScan = (only?: ReadonlySet<TreeNode>): Scan => ({
@@ -161,7 +163,10 @@ export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
 
 /** Returns the subdirectories, in order. */
 function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
-  const { only } = into;
+  const { only, excluded } = into;
+  // An entry can become excluded, or cease to be, without any change of its directory.
+  if (excluded !== undefined && only === undefined && (node.leftOut > 0 || hasExcluded(node, excluded)))
+    node.known = false;
   const isSkipped = (child: TreeNode): boolean => only !== undefined && child.known && !only.has(child);
   if (node.known && only !== undefined && node.children.every(isSkipped)) {
     into.files += node.children.length;
@@ -170,7 +175,7 @@ function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
   const fd = open.fd(node);
   const directories: TreeNode[] = [];
   if (fd === undefined) return recordRemoval(node, into);
-  if (!node.known && list(node, fd, into.paths)) into.changed++;
+  if (!node.known && list(node, fd, into)) into.changed++;
   const children = node.children;
   let kept = 0;
   for (const was of children) {
@@ -191,6 +196,11 @@ function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
   }
   children.length = kept;
   return directories;
+}
+
+function hasExcluded(node: TreeNode, excluded: ReadonlySet<string>): boolean {
+  const path = pathOf(node);
+  return excluded.size > 0 && node.children.some(({ name }) => excluded.has(childPath(path, name)));
 }
 
 /** Makes the next scan list the directory again. */
@@ -251,7 +261,7 @@ export const isSettled = (stat: FileStat, atMs: number): boolean =>
   stat.ctime * 1000 + stat.ctimeNs / 1e6 < atMs - RACY_MS;
 
 /** Lists the directory again, keeping the nodes of existing children. Returns true if a child was removed. */
-function list(node: TreeNode, fd: number, paths: Scan['paths']): boolean {
+function list(node: TreeNode, fd: number, { paths, excluded }: Scan): boolean {
   const now = Date.now();
   const before = new Map(node.children.map((child) => [child.name, child]));
   const path = pathOf(node);
@@ -260,6 +270,10 @@ function list(node: TreeNode, fd: number, paths: Scan['paths']): boolean {
   node.leftOut = 0;
   for (const name of namesIn(fd).sort()) {
     if (paths?.has(childPath(path, name)) === false) continue;
+    if (excluded?.has(childPath(path, name))) {
+      node.leftOut++;
+      continue;
+    }
     if (name.length > remainingBytes)
       throw new TaskOrgError('too_large', `a path in the data is longer than ${PATH_BYTES} bytes`);
     const old = before.get(name);

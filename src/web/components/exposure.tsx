@@ -16,10 +16,20 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
   if (task.noDataYet) return { tone: 'plain', text: 'nothing: it has never run' };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
+  if (task.hostPaths) return { tone: 'bad', text: `all of ${task.hostPaths.join(', ')}: no backup elsewhere` };
   const own = task.slots.flatMap(({ containerData = [] }) => containerData);
   if (own.length > 0) return { tone: 'bad', text: `all of ${[...new Set(own)].join(', ')}: outside its volumes` };
   if (data?.outOfReach)
     return { tone: 'bad', text: `its history, which is out of reach on ${data.outOfReach.nodes.join(', ')}` };
+  const [onHost] = (task.hostPathBackups ?? []).toSorted(
+    (a, b) => (a.data.recoveryPointAt ?? 0) - (b.data.recoveryPointAt ?? 0),
+  );
+  // Anything worse in its volumes comes first.
+  if (onHost && (!data || taskLosesNothing(task))) {
+    const { error, overdue, recoveryPointAt } = onHost.data;
+    const text = `last ${age(recoveryPointAt)} of writes in ${onHost.path}${error && `: ${error}`}`;
+    return { tone: error || overdue ? 'warn' : 'good', text };
+  }
   const backupProblem = data?.error || (data?.overdue ? 'its backup is overdue' : '');
   if (taskLosesNothing(task)) {
     const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];
@@ -98,7 +108,7 @@ export function WhatIf({ node }: { node: string }) {
                   return <span class="tinted bad">everything: its data is only there</span>;
                 const paths = [...(loss.hostPaths ?? []), ...(loss.containerData ?? [])];
                 if (paths.length > 0) return <span class="tinted bad">all of {paths.join(', ')}</span>;
-                if (loss.data === 'in-sync') return <span class="tinted good">nothing</span>;
+                if (loss.data === 'in-sync' && !loss.hostPathBackups) return <span class="tinted good">nothing</span>;
                 const task = tasks.find(({ name }) => name === loss.task);
                 return task && <Exposure task={task} />;
               },

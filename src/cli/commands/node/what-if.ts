@@ -31,21 +31,28 @@ const name = (l: Pick<LossView, 'task' | 'slot'>): string => `${l.task}.${l.slot
 
 const isReplicated = ({ data }: LossView): boolean => data === 'in-sync' || data === 'backup-only';
 
-function asOf({ data, recoveryPointAt, isOffsiteOnly }: LossView): string {
-  if (data === 'none') return '-';
+/** The time of the oldest backup among its host paths. */
+const savedAt = ({ hostPathBackups = [] }: LossView): number =>
+  Math.min(...hostPathBackups.map(({ data }) => data.recoveryPointAt ?? 0));
+
+function asOf(loss: LossView): string {
+  const { data, recoveryPointAt, isOffsiteOnly } = loss;
+  if (data === 'none') return loss.hostPathBackups ? age(savedAt(loss)) : '-';
   if (isOffsiteOnly && data === 'only-there') return 'off-site only';
   return data === 'in-sync' || data === 'shared' ? 'now' : age(recoveryPointAt) || 'never backed up';
 }
 
-function itsData({ data, dataOwner, containerData }: LossView): string {
+function itsData({ data, dataOwner, containerData, hostPathBackups }: LossView): string {
   if (containerData) return data === 'none' && !dataOwner ? 'IN ITS CONTAINER' : 'PARTLY IN ITS CONTAINER';
+  if (hostPathBackups && data === 'none') return 'in a backup';
   return dataOwner ? `see ${dataOwner}` : (DATA[data] ?? data);
 }
 
-function wouldLose({ data, hostPaths, containerData }: LossView): string {
+function wouldLose({ data, hostPaths, hostPathBackups, containerData }: LossView): string {
   if (containerData && ['none', 'in-sync', 'shared'].includes(data)) return "its container's files";
-  if (data === 'none') return '-';
-  if (data === 'in-sync' || data === 'shared') return hostPaths ? 'its host paths' : 'unflushed writes';
+  if (data === 'none' && !hostPathBackups) return '-';
+  if (hostPaths && data !== 'only-there') return 'its host paths';
+  if ((data === 'in-sync' || data === 'shared') && !hostPathBackups) return 'unflushed writes';
   return data === 'only-there' ? 'everything' : 'writes since the backup';
 }
 
@@ -144,7 +151,7 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
   for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
   for (const l of found.items)
     if (l.hostPaths)
-      print(`  ${name(l)}: only ${found.node} has ${l.hostPaths.join(', ')}; host paths are not backed up`);
+      print(`  ${name(l)}: only ${found.node} has ${l.hostPaths.join(', ')}, which no other machine has a backup of`);
   for (const l of found.items)
     if (l.containerData)
       print(`  ${name(l)}: only ${found.node} has ${l.containerData.join(', ')}, outside its volumes`);

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { describeHostPath } from '#services/api/host-path-text.ts';
 import { loadJobWhy } from '#features/compute/jobs/cli.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import type { TaskDetail, WhyView } from '#services/api/schemas.ts';
@@ -61,6 +62,7 @@ export function whyCommand(program: Command): void {
     for (const line of why.shareProblems ?? []) out.detail('fault of ', line);
     for (const { target, share } of why.shares ?? []) out.detail('shared storage: ', `${target} is on ${share}`);
     if (why.backup) out.detail('backup: ', why.backup);
+    for (const one of why.hostPathBackups ?? []) out.detail('host path: ', describeHostPath(why.name, one));
     for (const line of why.replication ?? []) out.detail('', line);
     for (const line of why.git ?? []) out.detail('git: ', line);
     for (const d of why.decisions) {

@@ -31,10 +31,11 @@ import { answerSurvey, METHOD_INSPECT } from './survey.ts';
 import { withHomeTimeZone } from './time-zone.ts';
 
 export { allowsTarget } from './enforce.ts';
-export { examine } from './inspect.ts';
+export { examine, resolveLocalLinks } from './inspect.ts';
+export { mayHangAt, mountOf } from './mount-table.ts';
 export { locateData } from './locate.ts';
 export { type MachinePaths, survey } from './survey.ts';
-export { OwnMounts };
+export { dataDirectoryPaths, OwnMounts };
 
 const SCAN_EVERY_MS = 1000;
 /** A report of many paths is renewed less often, by this much for each. */

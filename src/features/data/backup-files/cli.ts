@@ -6,6 +6,7 @@ import { completedAt } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
+import { findOnHost } from '#terminal/host-path.ts';
 import { print, printWarnings, shortId, time } from '#terminal/output.ts';
 import { chooseSnapshot, describeFile, type Flags, LATEST, type Place, placeOf, volumesIn } from './cli/place.ts';
 import { restoreWithRestart } from './cli/restore.ts';
@@ -46,7 +47,7 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
 }
 
 export async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
-  const place = placeOf(client, text);
+  const place = placeOf(client, (await findOnHost(client, text))?.source ?? text);
   const { offsite, at, versions, deleted, compare, format } = flags;
   const search = flags.match || flags.search;
   const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);

@@ -12,6 +12,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { holdBackup, recordLiveCheck, releaseHolds, unbranchBackup } from './core-checks.ts';
 import { extendHandOver } from './core-hand-over.ts';
+import { commitHostPathBackup, declareHostPath } from './core-host-paths.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
 import { recordStreamed } from './core-streamed.ts';
@@ -110,6 +111,8 @@ export const backupCore: FeatureCore = {
     recordInstant,
     chooseBackups,
     importBackups,
+    declareHostPath,
+    commitHostPathBackup,
     extendHandOver,
     beginReplacement,
     stopForReplacement,

@@ -12,6 +12,8 @@ import { BackgroundGate } from './service/background-gate.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
 import { deletedFilesOfRemoved } from './service/deleted-files.ts';
+import { dataDirectoryPaths, resolveLocalLinks } from '#features/applications/host-access/service.ts';
+import { startHostPathBackups } from './service/host-paths/scheduler.ts';
 import { groupWriters } from './service/group-writers.ts';
 import { createStackInstants, type StackInstants } from './service/instants/stack-instants.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
@@ -104,6 +106,8 @@ export async function createBackupService(
   drillDeps: DrillDeps,
   volumes: MountedVolumes,
   stacks: StackLookups,
+  /** The directories of off-site targets. */
+  targetDirectories: () => string[],
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
   const { budget, save } = await openReadingBudget(dataDir);
@@ -144,8 +148,16 @@ export async function createBackupService(
   const maintenance = startMaintenance(ctx);
   const liveChecks = startLiveChecks(ctx, scheduler);
   const drills = openDrills(deps, ctx, drillDeps);
+  const hostPaths = startHostPathBackups(ctx, async () => ({
+    self: driver.peer.self,
+    allowList: deps.allowList,
+    ownDirectories: [
+      ...(await dataDirectoryPaths(dataDir)),
+      ...(await Promise.all(targetDirectories().map(resolveLocalLinks))),
+    ],
+  }));
   const remote: BackupService['remote'] = {
-    ...createRemoteData({ ctx, dataDir, scheduler, drills, coverage, transport }),
+    ...createRemoteData({ ctx, dataDir, scheduler, hostPaths, drills, coverage, transport }),
     takeInstant: async (stack, isManual) => (await instants?.take(stack, isManual)) ?? { roots: new Map() },
   };
   deps.notices.subscribe(({ type }) => {
@@ -187,7 +199,7 @@ export async function createBackupService(
     },
     stop: async () => {
       closing.abort();
-      await Promise.all([scheduler.stop(), maintenance.stop(), liveChecks.stop(), drills.stop(), saving.stop()]);
+      await Promise.all([scheduler, hostPaths, maintenance, liveChecks, drills, saving].map((one) => one.stop()));
       await save().catch(onUnsaved);
     },
   };

@@ -1,6 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { inParallel } from '#driver/in-parallel.ts';
 import { ignoreNotFound, toTaskOrgError } from '#model/errors.ts';
+import { isHostPathSet } from '#model/host-path-backups.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ExportView, Scope, StackBackups } from './view.ts';
 
@@ -9,6 +10,8 @@ import type { ExportView, Scope, StackBackups } from './view.ts';
 /** Concurrent backup requests, across all machines. */
 const BACKUPS_AT_ONCE = 4;
 const BACKUP_ATTEMPTS = 3;
+/** A library may be read for hours after a reboot, which must not hold up the other data. */
+const HOST_PATH_WAIT_MS = 10 * 60_000;
 
 type TaskView = ExportView['tasks'][number];
 
@@ -29,7 +32,7 @@ const slotsOf = (tasks: readonly TaskView[]) =>
 /** Backs up running slots and the last writes of stopped ones. The older backup is used for a data set in `failedBackups`. */
 export async function backUpNow(
   client: ApiClient,
-  tasks: readonly TaskView[],
+  { tasks, keptData = [] }: Pick<ExportView, 'tasks' | 'keptData'>,
   { progress, signal }: { readonly progress: { step(text: string): void }; readonly signal?: AbortSignal },
 ): Promise<{ readonly failedBackups: ReadonlyMap<string, string>; readonly instants: StackBackups['items'] }> {
   const slots = slotsOf(tasks).filter(({ isOffsiteOnly }) => !isOffsiteOnly);
@@ -61,6 +64,14 @@ export async function backUpNow(
   }
   const others = slots.filter(({ set }) => !instants.some((one) => one.set === set));
   await inParallel(others, BACKUPS_AT_ONCE, (slot) => backUp(slot, 1));
+  const hostPaths = keptData.filter(({ name, data }) => isHostPathSet(`${name}.0`) && data[0]?.runs);
+  await inParallel(hostPaths, BACKUPS_AT_ONCE, async ({ name }) => {
+    const until = AbortSignal.any([AbortSignal.timeout(HOST_PATH_WAIT_MS), ...(signal ? [signal] : [])]);
+    await client.json('POST', `/v1/tasks/${name}/backup`, undefined, until).catch((error: unknown) => {
+      signal?.throwIfAborted();
+      failed.set(`${name}.0`, until.aborted ? 'a long backup of it is running' : toTaskOrgError(error).message);
+    });
+  });
   return { failedBackups: failed, instants };
 }
 

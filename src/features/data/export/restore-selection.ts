@@ -1,4 +1,5 @@
 import { decodeCbor } from '#model/cbor.ts';
+import { isSetOfPath } from '#model/host-path-backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
@@ -35,6 +36,7 @@ export function select(manifest: Manifest, selection: Selection): Manifest {
     for (const { name } of spec.networks ?? []) keys.add(`network/${name}`);
   }
   const names = [...tasks.map(({ name }) => name), ...dataOwnersOf(records, stack)];
+  const hostPaths = tasks.flatMap((task) => specOf(task).binds ?? []).map(({ source }) => source);
   return {
     clusterId,
     dataKeys,
@@ -42,7 +44,9 @@ export function select(manifest: Manifest, selection: Selection): Manifest {
     settings: {},
     records: records.filter(({ key }) => keys.has(key)),
     tasks: inStartingOrder(tasks),
-    keptData: keptData.filter(({ name }) => names.includes(name)),
+    keptData: keptData.filter(
+      ({ name }) => names.includes(name) || hostPaths.some((path) => isSetOfPath(`${name}.0`, path)),
+    ),
     images: manifest.images.filter(
       ({ name, stacks = [] }) => stacks.some((one) => one === stack) || tasks.some(({ image }) => image === name),
     ),

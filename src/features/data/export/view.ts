@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import type { Peer } from '#core/peer/peer.ts';
 import { dataLocation } from '#core/state/data-location.ts';
+import { hostPathSets, hostPathsWithData, isBackupRefused, isInUse } from '#core/state/host-path-data.ts';
 import { imagesIn } from '#core/state/image-references.ts';
 import { hasUnsavedWrites, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { taskNamed } from '#core/state/task-named.ts';
@@ -12,6 +13,7 @@ import {
   backupOf,
   type DataSetId,
   dataSetOf,
+  hasBackups,
   newestBackup,
   partsOfDataSet,
 } from '#model/backups.ts';
@@ -95,6 +97,7 @@ export const ExportView = Type.Object({
       pins: Type.Optional(ImagePins),
       hasImageVolumes: Type.Optional(Type.Boolean()),
       unprotectedPaths: Type.Optional(Type.Array(Type.String(), { description: 'volumes that no backup covers' })),
+      unsavedHostPaths: Type.Optional(Type.Array(Type.String(), { description: 'with data, and without backups' })),
       seeds: Seeds('uploaded project files that it mounts'),
       data: Type.Array(SlotData, { description: 'of each slot; empty without backup' }),
     }),
@@ -102,7 +105,8 @@ export const ExportView = Type.Object({
   seeds: Seeds('the shipped files of chains and architectures, and the data sets of architectures'),
   keptData: Type.Optional(
     Type.Array(Type.Object({ name: Type.String(), data: Type.Array(SlotData) }), {
-      description: 'data that has no slot now: of scaled-down tasks, and of stacks and architectures that are down',
+      description:
+        'data that has no slot now: of host paths, of scaled-down tasks, and of stacks and architectures that are down',
     }),
   ),
   images: Type.Optional(Type.Array(Type.String(), { description: 'those of schedules, chains and architectures' })),
@@ -172,7 +176,15 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
     .filter(({ root }) => root !== null);
   const jobInputs = viewJobInputs(ctx);
   const owners = task === undefined ? needs.dataOwners.filter(([name]) => (stack ?? name) === name) : [];
-  const keptData = viewKeptData(ctx, [...chosen.map(({ spec }) => spec.name), ...owners.flatMap(([, names]) => names)]);
+  const hostPaths =
+    (task ?? stack) === undefined
+      ? hostPathSets(state).map(({ id }) => id)
+      : chosen.flatMap((one) => hostPathsWithData({ state, facts: peer.facts() }, one).map(({ set }) => set));
+  const keptData = viewKeptData(ctx, [
+    ...chosen.map(({ spec }) => spec.name),
+    ...owners.flatMap(([, names]) => names),
+    ...hostPaths.map((set) => partsOfDataSet(set).taskName),
+  ]);
   const kept = new Set(keptData.map(({ name }) => name));
   const { domain } = configOf(state);
   const goodAt = [...state.dataSets.values()].flatMap(goodTimesOf);
@@ -228,7 +240,7 @@ function viewSlot({ driver: { peer } }: ApiContext, id: DataSetId): SlotData {
   const runs = slotState?.kind === 'assigned';
   const view = {
     slot,
-    runs,
+    runs: runs || (set?.hostPath !== undefined && isInUse(state, set.hostPath)),
     ...(!runs && hasUnsavedWrites(state, id) && { isBehind: true }),
     ...(isOffsiteOnly(task?.spec) && { isOffsiteOnly: true, ...(runs && { liveOn: slotState.node }) }),
   };
@@ -265,6 +277,10 @@ function viewKeptData(ctx: ApiContext, owners: readonly string[]): NonNullable<E
 
 function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number] {
   const spec = withEdits(ctx.driver.peer.state(), task.spec);
+  const state = ctx.driver.peer.state();
+  const unsavedHostPaths = hostPathsWithData({ state, facts: ctx.driver.peer.facts() }, task)
+    .filter(({ set }) => isBackupRefused(state, spec) || !hasBackups(state.dataSets.get(set)))
+    .map(({ path }) => path);
   const seeds = [...new Set(spec.volumes.flatMap(({ seed }) => seed ?? []))].map((name) => viewSeed(ctx, name));
   return {
     id: task.id,
@@ -279,6 +295,7 @@ function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number
     ...(spec.imagePins && clusterSupports(ctx.driver.peer.state(), 11) && { pins: spec.imagePins }),
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
     unprotectedPaths: [...dataLocation(ctx.driver.peer.state(), task).leftBehind],
+    unsavedHostPaths,
     ...(seeds.length > 0 && { seeds }),
     data: spec.backup === undefined ? [] : task.slots.map(({ slot }) => viewSlot(ctx, dataSetOf(spec.name, slot))),
   };

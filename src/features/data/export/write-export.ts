@@ -72,7 +72,7 @@ export async function writeExport(
   const path = exportPath(options);
   const before = await client.get<ExportView>(path, signal);
   // The machines back up while the repository's indexes are read.
-  const backingUp = backUpNow(client, before.tasks, options);
+  const backingUp = backUpNow(client, before, options);
   backingUp.catch(() => {}); // Thrown below.
   const newest = (await repository.snapshots(1)).sound[0]?.open(key);
   let [storedBytes, totalBytes] = [0, 0];
@@ -217,7 +217,7 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
 }
 
 /** The data of a task that no backup covers. */
-function unprotectedOf({ name, document, hasImageVolumes, unprotectedPaths }: TaskView): Gap[] {
+function unprotectedOf({ name, document, hasImageVolumes, unprotectedPaths, unsavedHostPaths }: TaskView): Gap[] {
   const spec = document as Pick<TaskSpec, 'volumes' | 'group' | 'binds' | 'shares'> & { readonly backup: unknown };
   // A peer of an earlier release does not list the paths.
   const isOff = unprotectedPaths
@@ -225,7 +225,7 @@ function unprotectedOf({ name, document, hasImageVolumes, unprotectedPaths }: Ta
     : (spec.backup ?? 'off') === 'off' && (ownDataVolumes(spec).length > 0 || hasImageVolumes);
   const reasons = [
     ...(isOff ? ['backup: off'] : []),
-    ...writtenHostPaths(spec).map((path) => `host path ${path}`),
+    ...(unsavedHostPaths ?? writtenHostPaths(spec)).map((path) => `host path ${path}`),
     ...writtenShares(spec).map((name) => `share ${name}`),
   ];
   return reasons.map((reason) => ({ task: name, dataAt: null, reason }));

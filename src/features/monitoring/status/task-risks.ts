@@ -11,22 +11,10 @@ import type { TaskView } from '#services/api/schemas.ts';
 import { describeBackups } from '#model/history-loss.ts';
 import { shortId } from '#model/terminal-text.ts';
 import { replicaCauseOf } from '#model/released/causes.ts';
+import type { DataRisk } from './data-risk.ts';
+import { hostPathRisks } from './host-path-risks.ts';
 
 // A task's state and the protection of its data, in brief: for `status`, the page, and `ps` on a terminal.
-
-export interface DataRisk {
-  /** For a table's cell. */
-  readonly label: string;
-  readonly problem: string;
-  /** A command that mends or explains it. */
-  readonly next: string;
-  /** It needs attention, but no write is in danger. */
-  readonly isSafe: boolean;
-  /** Set if nothing is wrong but that this many copies are missing, of its volumes or of its backup. */
-  readonly missingCopies?: number;
-  /** The machines on which missing copies of its volumes are being made. */
-  readonly catchingUp?: readonly string[];
-}
 
 /** A later backup is shown while it has this much left, so that one of a busy database does not come and go. */
 const LONG_BACKUP_BYTES = 1024 ** 3;
@@ -49,8 +37,9 @@ export function briefState(task: TaskView): string {
   return describeRecovery(task) ? 'recovering' : state;
 }
 
-export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: TaskView): boolean =>
+export const hasData = ({ data, unprotected = [], slots, shares, hostPathBackups, noDataYet }: TaskView): boolean =>
   shares !== undefined ||
+  hostPathBackups?.some(({ isOff }) => !isOff) === true ||
   slots.some(({ containerData }) => containerData) ||
   (!noDataYet && (data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication)));
 
@@ -59,8 +48,13 @@ export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: Ta
  * copies for which the cluster is too small, a routine backup that takes long, and branches, which the owner may want to keep.
  */
 export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY): DataRisk | undefined {
-  const { data, unprotected = [] } = task;
   if (task.state === 'copying') return undefined;
+  const risks = [volumeRiskOf(task, machines) ?? [], hostPathRisks(task, machines)].flat();
+  return risks.find(({ isSafe }) => !isSafe) ?? risks[0];
+}
+
+function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
+  const { data, unprotected = [] } = task;
   const name = task.group ?? task.name;
   const risk = (label: string, problem: string, next: string, isSafe = false): DataRisk => ({
     label,

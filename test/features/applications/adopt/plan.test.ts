@@ -244,13 +244,15 @@ describe('the start of an adopted service', () => {
 
 it('names each service that will not fail over, and why', () => {
   const services = {
-    free: { image: 'a', volumes: ['/srv/fonts:/fonts:ro'] },
+    free: { image: 'a', volumes: ['/usr/share/fonts:/fonts:ro'] },
+    library: { image: 'a', volumes: ['/srv/films:/films:ro'] },
     master: { image: 'a', volumes: ['/run/docker.sock:/socket:ro'] },
     writer: { image: 'a', volumes: ['/srv/a:/a', './data:/data'] },
     reader: { image: 'a', volumes: ['./data:/data:ro'] },
   };
   const { tasks } = translateProject(load(JSON.stringify({ services }), { storage: ['/socket=pinned'] }));
   expect(waitingServices(tasks.map(({ spec }) => spec))).toEqual([
+    { service: 'library', reason: '/srv/films stays on this machine' },
     { service: 'master', reason: "it controls this machine's Docker" },
     { service: 'writer', reason: '/srv/a stays on this machine' },
     { service: 'reader', reason: 'it runs with writer' },

@@ -187,7 +187,8 @@ describe('placement', () => {
       place(withHostPins(state, [{ ...request, ...fields }]), [machine('n2')])[0];
     expect(elsewhere()).toMatchObject({ ok: false, reason: expect.stringContaining('/srv/a on n1') });
     expect(elsewhere({ target: { from: nodeId('n1'), to: nodeId('n2'), must: true } })?.ok).toBe(true);
-    expect(elsewhere({ spec: spec({ binds: ['/srv/a:/a:ro'] }) })?.ok).toBe(true);
+    expect(elsewhere({ spec: spec({ binds: ['/srv/a:/a:ro'] }) })?.ok).toBe(false);
+    expect(elsewhere({ spec: spec({ binds: ['/srv/a:/a:ro'], onNodeLoss: 'reschedule' }) })?.ok).toBe(true);
     expect(elsewhere({ spec: spec({ binds: ['/srv/a:/a'], onNodeLoss: 'reschedule' }) })?.ok).toBe(true);
     run(submit('again', request.spec));
     run(remove('again', true));

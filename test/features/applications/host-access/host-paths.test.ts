@@ -269,7 +269,7 @@ describe('a deployment with host paths', () => {
   it('says that a reader of a written path does not survive its machine', () => {
     const services = {
       app: { image: 'a', volumes: WRITER },
-      reader: { image: 'a', volumes: ['/srv/a/x:/x:ro', '/srv/b:/b:ro'] },
+      reader: { image: 'a', volumes: ['/srv/a/x:/x:ro', '/usr/share/fonts:/b:ro'] },
     };
     const { mounts } = translateProject(load(JSON.stringify({ services })));
     expect(mounts.filter(({ survives }) => survives)).toMatchObject([{ target: '/b' }]);

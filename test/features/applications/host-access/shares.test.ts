@@ -54,8 +54,8 @@ function cluster() {
     task,
     put: (node: string) => run(assign(task()?.id ?? '', 0, 1, node)),
     /** `disks`: what n1, n2 and n3 have at the path. */
-    up(disks: readonly PathState[], settings: object = {}, options: object = {}) {
-      const app = { image: 'a', volumes: [`${PATH}:/media`], 'x-task-org': settings };
+    up(disks: readonly PathState[], settings: object = {}, options: object = {}, mode = 'rw') {
+      const app = { image: 'a', volumes: [`${PATH}:/media:${mode}`], 'x-task-org': settings };
       const { tasks } = translateProject(load(JSON.stringify({ services: { app } })));
       const { specs, ...plan } = decideShares(
         { state, machines: machinesOf(disks), ...options },
@@ -82,6 +82,12 @@ describe('a host path on a share', () => {
     expect(shares).toMatchObject([{ survives: true, reason: 'shared: nas:/films, mounted on n1, n2' }]);
     expect(dataLocation(state, task() as never).kind).toBe('shared');
     expect(parseTaskDocument(documentOf(spec))).toMatchObject({ spec });
+  });
+
+  it('lets a service that only reads it fail over, unlike a local folder of that name', () => {
+    const reader = (disks: readonly PathState[]) => cluster().up(disks, { onPartition: 'stop' }, {}, 'ro').spec;
+    expect(reader([NAS, NAS, EMPTY]).onNodeLoss).toBe('reschedule');
+    expect(pinningPaths(reader([LOCAL, LOCAL, EMPTY]))).toEqual([PATH]);
   });
 
   it('stays as it was remembered while it is absent, until another is accepted', () => {

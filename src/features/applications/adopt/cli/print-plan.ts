@@ -10,7 +10,7 @@ const IN_A_FAILOVER: Readonly<Record<MountView['fate'], string>> = {
   'not backed up': 'the service waits for its machine, unless replication is none',
   copied: 'is on every machine',
   shared: 'the service starts where this path exists',
-  pinned: 'the service waits for this machine',
+  pinned: 'the service waits for this machine; what it writes is backed up, if there is room',
   machine: 'the service starts where this path exists',
 };
 

@@ -1,6 +1,6 @@
 import { isAbsolute, join } from 'node:path';
 import type { FolderLink } from '#core/state/adoptions.ts';
-import { isWithin } from '#model/host-access.ts';
+import { isWithin, mayHoldData } from '#model/host-access.ts';
 import { isDataPath } from '#model/host-paths.ts';
 import { needOfTasks } from '#model/needs.ts';
 import { quoteWord } from '#model/shell-words.ts';
@@ -119,8 +119,7 @@ function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
     .map(({ spec }) => spec)
     .filter(({ binds }) => binds?.some(({ source }) => source === bind.path));
   const pins =
-    bind.isWritten &&
-    isDataPath(bind.path) &&
+    (bind.isWritten ? isDataPath(bind.path) : mayHoldData(bind.path)) &&
     bind.kind !== 'special' &&
     users.some(({ onNodeLoss }) => onNodeLoss === 'wait');
   const fate = as === 'shared' ? as : pins || as === 'pinned' ? 'pinned' : bind.isOnNetwork ? 'shared' : 'machine';

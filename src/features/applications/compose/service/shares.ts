@@ -3,12 +3,13 @@ import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { HOST_ACCESS_LIMITS, pinningHostPaths } from '#model/host-access.ts';
+import { HOST_ACCESS_LIMITS, pinningHostPaths, readsMachineData } from '#model/host-access.ts';
 import { isDataPath, isPerMachine, namedMachine } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import { needsShare, SHARES_VERSION, writesSharedStorage } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { isWorkerByDefault } from '#services/api/default-exclusive.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { findNode } from '#services/api/views.ts';
 import { type MachinePaths, survey } from '#features/applications/host-access/service.ts';
@@ -71,14 +72,26 @@ export function decideShares(ctx: Context, given: readonly TaskSpec[], documents
       ...spec,
       binds: spec.binds.map((bind) => (mayBeShare(bind) ? decideBind(ctx, { spec, stated, bind, warn }) : bind)),
     };
-    if (!writesSharedStorage(next)) return next;
     const onNodeLoss = stated.onNodeLoss ?? (pinningHostPaths(next).length > 0 ? 'wait' : 'reschedule');
+    if (!writesSharedStorage(next)) {
+      // What it reads has turned out to be on a share.
+      const isFreed = pinningHostPaths(next).length < pinningHostPaths(spec).length;
+      return isFreed && !(spec.replicas === 1 && isWorkerByDefault(spec, stated)) ? { ...next, onNodeLoss } : next;
+    }
     return { ...next, onNodeLoss, onPartition: stated.onPartition ?? 'stop' };
   });
   const shares = specs.flatMap((spec) =>
     (spec.binds ?? []).filter(needsShare).map((bind) => viewShare(ctx, spec, bind)),
   );
-  return { specs, warnings: [...warnings], shares };
+  return { specs: specs.map((spec) => withMembersPins(spec, specs)), warnings: [...warnings], shares };
+}
+
+/** If a group left the machine whose data a member reads, that member could not start even when the machine is back. */
+function withMembersPins(owner: TaskSpec, specs: readonly TaskSpec[]): TaskSpec {
+  const isTied = specs.some(
+    ({ group, onNodeLoss, binds }) => group === owner.name && onNodeLoss === 'wait' && binds?.some(readsMachineData),
+  );
+  return isTied ? { ...owner, onNodeLoss: 'wait' } : owner;
 }
 
 interface Subject {

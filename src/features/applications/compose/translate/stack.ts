@@ -1,4 +1,6 @@
-import { pinningHostPaths, writtenHostPaths } from '#model/host-access.ts';
+import { writtenDataBinds } from '#model/host-path-backups.ts';
+import { asksForBackup } from '#model/task-document-backup.ts';
+import { mayHoldData, pinningHostPaths, writtenHostPaths } from '#model/host-access.ts';
 import { sharedMounts } from '#model/shares.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -165,11 +167,20 @@ function translateMounted(project: Project, plan: MountPlan, sorted: ReadonlyMap
     if (binds.some((bind) => bind.pinned && isSocketBind(bind))) settings.socketView = false;
     if (binds.some(({ pinned }) => pinned)) settings.onNodeLoss = 'wait';
     if (fields.group !== undefined) delete settings.backup;
+    // Host paths have backups by default, also those of a group's member and of a global service.
+    const hasHostData = writtenDataBinds({ binds }).length > 0;
+    const { backup } = settingsOf(project, service, true);
+    const refusesBackups = backup !== undefined && !asksForBackup(backup);
+    if (hasHostData && refusesBackups) settings.backup = 'off';
     if (fields.group !== undefined) settings.replication &&= 'none';
     if (service.deploy?.mode === 'global') {
-      if (service['x-task-org']?.backup)
-        diagnostics.warn(diagnostics.locate(service, 'x-task-org'), 'a global service is never backed up');
-      Object.assign(settings, { backup: 'off', onPartition: settings.onPartition ?? 'keep' });
+      if (asksForBackup(service['x-task-org']?.backup ?? undefined))
+        diagnostics.warn(
+          diagnostics.locate(service, 'x-task-org'),
+          'the volumes of a global service are never backed up',
+        );
+      settings.backup = hasHostData && !hasData && !refusesBackups ? undefined : 'off';
+      settings.onPartition ??= 'keep';
     }
     tasks.push(...checked(project, service, { ...fields, ...settings }));
     for (const { path: target, from } of folders)
@@ -177,10 +188,13 @@ function translateMounted(project: Project, plan: MountPlan, sorted: ReadonlyMap
     for (const { target, share } of sharedMounts({ binds, shares }))
       mounts.push({ service: name, target, survives: true, reason: `shared: ${share}, wherever it can be mounted` });
     for (const { source, target, pinned } of binds.filter(({ shared }) => !shared)) {
-      const survives = !writtenHostPaths({ binds }).includes(source);
+      const isWritten = writtenHostPaths({ binds }).includes(source);
+      const isRead = tasks.at(-1)?.spec.onNodeLoss === 'wait' && pinningHostPaths({ binds }).includes(source);
+      const survives = !isWritten && !isRead;
+      const saved = hasHostData && !refusesBackups && mayHoldData(source) ? 'backed up' : 'not backed up';
       const reason = survives
         ? `uses ${source} of whichever machine allows and has it`
-        : `writes to ${source}: not backed up, and pins the service to its machine`;
+        : `${isWritten ? `writes to ${source}: ${saved}, and` : `reads ${source}, which`} pins the service to its machine`;
       if (pinned)
         mounts.push({ service: name, target, survives: false, reason: `pinned: waits for the machine of ${source}` });
       else

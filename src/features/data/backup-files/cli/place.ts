@@ -63,7 +63,8 @@ export async function chooseSnapshot(
   printWarnings(warnings);
   if (at === undefined) {
     const { taskName, slot } = partsOfDataSet(set as DataSetId);
-    if ((await client.get<VolumeDetail>(`/v1/volumes/${set}`)).node !== null)
+    const { node, hostPath, removed } = await client.get<VolumeDetail>(`/v1/volumes/${set}`);
+    if (node !== null || (hostPath && !removed))
       await client
         .json('POST', `/v1/tasks/${taskName}/backup?slot=${slot}`)
         .catch(({ message }: Error) => printWarnings([`the latest writes are missing: ${message}`]));

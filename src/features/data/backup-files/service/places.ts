@@ -4,6 +4,7 @@ import { dataSetOf } from '#model/backups.ts';
 import { inBackup, isBelow, locate } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
+import { inHostPathSet } from '#model/host-path-backups.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { FeatureViews } from '#services/api/feature-views.ts';
@@ -12,9 +13,10 @@ import { findSlot, type SlotData } from '#services/api/views-data.ts';
 import type { Entries, MountPoint } from '../schemas.ts';
 
 /** The data that holds a task's path, which for a member of a group is its owner's, and the path in its backups. */
-export function findPlace(peer: Peer, volume: string, text = ''): { slot: SlotData; path: string } {
+export function findPlace(peer: Peer, volume: string, given = ''): { slot: SlotData; path: string } {
   const named = findSlot(peer, volume);
   const { task } = named;
+  const text = inHostPathSet(named.id, given);
   const slot = task?.spec.group === undefined ? named : findSlot(peer, dataSetOf(task.spec.group, 0));
   if (slot.set === undefined && slot.task?.spec.backup === undefined)
     throw new TaskOrgError('not_found', `${volume} has no backups, so its files cannot be listed`, {

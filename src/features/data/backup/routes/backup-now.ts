@@ -47,7 +47,8 @@ export async function backUpSlot(
   });
 }
 
-function runningOn({ id, task, slot }: SlotData): NodeId {
+function runningOn({ id, set, task, slot }: SlotData): NodeId {
+  if (set?.hostPath !== undefined) return set.hostPath.node;
   expectOwnData(task);
   if (task !== undefined && task.spec.backup === undefined)
     throw new TaskOrgError('refused', `task ${task.spec.name} has no backup`, {

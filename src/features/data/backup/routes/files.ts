@@ -3,6 +3,7 @@ import { type BackupRecord, type ChunkId, newestBackup } from '#model/backups.ts
 import { inBackup } from '#model/data-paths.ts';
 import { PART_OF_DATABASE } from '#model/databases.ts';
 import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { inHostPathSet } from '#model/host-path-backups.ts';
 import { wholeBackupWarning } from '#model/offsite-only.ts';
 import { isActive } from '#model/records.ts';
 import { setNewest } from '#model/set-newest.ts';
@@ -87,7 +88,8 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
       if (warning) reply.header('x-task-org-warning', encodeURIComponent(warning));
       const slot = findSlot(peer, request.params.volume);
       const backup = findBackup(slot, request.query.backup);
-      const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
+      const path =
+        request.query.path === undefined ? '' : inBackup(slot.task, inHostPathSet(slot.id, request.query.path));
       const signal = whileWaited(reply);
       // A whole backup arrives sooner through the store, which fetches from all holders at once.
       if (path === '') await data.blobs.get(backup, signal);

@@ -35,6 +35,7 @@ export async function verifySet(ctx: BackupApiContext, set: DataSetRecord): Prom
 
 async function compare(ctx: BackupApiContext, set: DataSetRecord): Promise<LiveCheck | string> {
   const { peer } = ctx.driver;
+  if (set.hostPath !== undefined) return 'a host path is not compared with its backup';
   const on = runsOn(peer.state(), set);
   if (on === null) return 'the replica is not running';
   const name = nodeName(peer, on);

@@ -2,6 +2,7 @@ import { Type } from 'typebox';
 import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { newestBackup } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { writtenDataBinds } from '#model/host-path-backups.ts';
 import { volumesOf } from '#model/image-volumes.ts';
 import { SlotNumber } from '#model/record-schemas.ts';
 import { Comparison, RestoreCost } from '#model/restore-needs.ts';
@@ -31,7 +32,7 @@ import {
 import { releaseHolds } from '../core-checks.ts';
 import { backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
-import { expectOwnData } from './own-data.ts';
+import { expectNoHostPath, expectOwnData } from './own-data.ts';
 import { restoreMoved } from './restore-moved.ts';
 import { restoreSlot } from './restore-slot.ts';
 import { verifySet } from './verify.ts';
@@ -138,13 +139,14 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
     async (request) => {
       const task = findTask(peer, request.params.task);
       const { backup: _backup, noBackup: _noBackup, ...spec } = task.spec;
-      expectOwnData(task);
       const backup = policyOf(ctx, task.spec, request.body);
+      // A member of a group has no policy of its own, but can refuse the backups of its host paths.
+      if (backup !== undefined || writtenDataBinds(spec).length === 0) expectOwnData(task);
       if (
         spec.runtime === 'docker' &&
         backup !== undefined &&
         backup.what === undefined &&
-        volumesOf(task).length === 0
+        volumesOf(task).length + writtenDataBinds(spec).length === 0
       )
         throw new TaskOrgError('invalid_input', `backup: ${spec.name} has no volume to back up`, {
           hint: "add volumes: ['data:/data'], or use --what layer; an image's own volumes are known once the task has run",
@@ -233,6 +235,7 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
     }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
+      expectNoHostPath(slot);
       const [backup, mayStop] = [findBackup(slot, request.body.backup), request.body.stop === true];
       return (await restoreMoved(ctx, slot, backup, mayStop)) ?? (await restoreSlot(ctx, slot, backup, mayStop));
     },

@@ -63,7 +63,7 @@ export function startMaintenance(ctx: BackupContext): { stop(): Promise<void> } 
 export function isRestoreTarget(ctx: BackupContext): boolean {
   const { peer } = ctx;
   for (const set of peer.state().dataSets.values()) {
-    if (isInVolume(ctx, set.id)) continue;
+    if (set.hostPath !== undefined || isInVolume(ctx, set.id)) continue;
     const on = runsOn(peer.state(), set);
     if (on !== null && on !== peer.self && newestBackup(set)?.holders.includes(peer.self) === true) return true;
   }

@@ -1,4 +1,4 @@
-import { ownerOf } from '#core/state/apply-data.ts';
+import { policyOfSet } from '#core/state/apply-data.ts';
 import { watchFor } from '#core/state/backup-holds.ts';
 import { criteriaOf, isTooSmall } from '#core/state/backup-rewrites.ts';
 import { type DataLoss, type DataSetId, newestBackup, type TakenBackup } from '#model/backups.ts';
@@ -49,7 +49,7 @@ export async function withLoss(
     from: former.root,
     root: backup.root,
     isReread: isReread || !sameGeneration(former.generation, backup.generation),
-    ...criteriaOf(watchFor(known), backup.at, ownerOf(state, set)?.task.spec.backup?.everyMs ?? 0),
+    ...criteriaOf(watchFor(known), backup.at, policyOfSet(state, known)?.everyMs ?? 0),
   };
   return { ...backup, ...(await measured(ctx, set, request, TIMEOUT_MS[isStopped ? 'stopped' : 'running'], signal)) };
 }

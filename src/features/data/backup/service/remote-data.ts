@@ -4,6 +4,9 @@ import { withStallTimeout } from '#adapters/worker/stall-timeout.ts';
 import { missingMs } from '#core/backup/missing-writes.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
+import { hostPathUses } from '#core/state/host-path-data.ts';
+import { isHostPathSet } from '#model/host-path-backups.ts';
+import type { HostPathBackups } from './host-paths/scheduler.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
@@ -111,11 +114,12 @@ export function createRemoteData(deps: {
     BackupScheduler,
     'statuses' | 'backUpNow' | 'backUpAhead' | 'keepMemory' | 'lastCapture' | 'rescan' | 'isSaving'
   >;
+  readonly hostPaths?: Pick<HostPathBackups, 'statuses' | 'backUpNow'>;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly coverage: BackupCoverage;
   readonly transport: Transport;
 }): RemoteData {
-  const { ctx, scheduler, drills, coverage, transport } = deps;
+  const { ctx, scheduler, hostPaths, drills, coverage, transport } = deps;
   const { peer, clock } = ctx;
   const isAlive = isThere(peer);
   const begunAt = clock.mono();
@@ -158,11 +162,12 @@ export function createRemoteData(deps: {
     const statuses = new Map(scheduler.statuses());
     const overdue = overdueSets(ctx, statuses, clock.mono() - begunAt);
     for (const set of overdue) if (!statuses.has(set)) statuses.set(set, { at: null, error: '' });
-    const running = [...statuses].map(([set, { at, error }]) => ({
+    const running = [...statuses, ...(hostPaths?.statuses() ?? [])].map(([set, { at, error, isOverdue, isFinal }]) => ({
       set,
       agoMs: at === null ? null : Math.max(0, Math.round(now - at)),
       error: error.slice(0, 1024),
-      ...(overdue.has(set) && { isOverdue: true }),
+      ...((isOverdue || overdue.has(set)) && { isOverdue: true }),
+      ...(isFinal && { isFinal }),
     }));
     return [...running, ...stopped].slice(0, MAX_STATUSES).map((status) => {
       const progress = ctx.progress?.get(status.set);
@@ -231,6 +236,8 @@ export function createRemoteData(deps: {
     );
     const hasBackup = ({ taskId }: { readonly taskId: TaskId }): boolean =>
       peer.state().tasks.get(taskId)?.spec.backup !== undefined;
+    for (const task of peer.state().tasks.values())
+      for (const { node } of hostPathUses(peer.state(), task)) if (isAlive(node)) found.add(node);
     for (const [node, slots] of peer.state().assignments)
       if (isAlive(node) && slots.values().some(hasBackup)) found.add(node);
     return found;
@@ -301,7 +308,7 @@ export function createRemoteData(deps: {
   }
 
   const backUpHere = async (set: DataSetId, memory: boolean) => ({
-    root: (await scheduler.backUpNow(set, memory)).root,
+    root: (await (hostPaths && isHostPathSet(set) ? hostPaths.backUpNow(set) : scheduler.backUpNow(set, memory))).root,
   });
   const backUp = operation('data.back-up', BackedUpAnswer, (set) => backUpHere(set, false));
   const checkpoint = operation('data.checkpoint', BackedUpAnswer, (set) => backUpHere(set, true));

@@ -125,7 +125,8 @@ function* repairsDue(
   const policy = task?.spec.backup;
   const isReplicated = isInVolume(ctx, set.id);
   const needsNoCopies = isReplicated && policy?.history !== undefined;
-  const needed = needsNoCopies ? [] : repairNeeded(set, healthy, policy?.copies ?? DEFAULT_COPIES, exempt);
+  const copies = (policy ?? set.hostPath?.policy)?.copies ?? DEFAULT_COPIES;
+  const needed = needsNoCopies ? [] : repairNeeded(set, healthy, copies, exempt);
   const stranded = needed.length === 0 ? strandedHere(ctx, set, healthy) : [];
   const except = stranded.length > 0 ? null : exempt;
   const alone = isReplicated && !needsNoCopies && exempt !== null ? onOneMember(peer.state(), set, exempt) : [];

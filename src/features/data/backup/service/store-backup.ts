@@ -17,7 +17,10 @@ import { scanCacheOf } from './volume-context.ts';
 // Takes a snapshot and brings it to its holders. That of a large replicated volume goes straight to them, because this machine has
 // a live copy already. Any other goes through the local store.
 
-export interface BackupToStore {
+type Taken = Pick<StoredSnapshot, 'taken'>;
+type Stored<T> = T & Pick<StoredSnapshot, 'holders'>;
+
+export interface BackupToStore<T extends Taken = Taken> {
   readonly set: DataSetId;
   readonly isOnOneMachine: boolean;
   /** Evaluated when it is needed, because a record may arrive at any time. */
@@ -25,17 +28,19 @@ export interface BackupToStore {
   /** The snapshot that the scan cache describes. */
   readonly previous: ChunkId | null;
   /** Runs the capture with `trees`, and writes the stamp. */
-  take(trees: Pick<DataTrees, 'capture'>): Promise<Omit<StoredSnapshot, 'holders'>>;
+  take(trees: Pick<DataTrees, 'capture'>): Promise<T>;
+  /** Takes the place of `receiversOf`. */
+  receivers?(): Promise<Set<NodeId> | undefined>;
 }
 
-export async function storeBackup(
+export async function storeBackup<T extends Taken>(
   ctx: BackupContext,
-  backup: BackupToStore,
+  backup: BackupToStore<T>,
   signal: AbortSignal,
-): Promise<StoredSnapshot> {
+): Promise<Stored<T>> {
   const { set } = backup;
   try {
-    const receivers = await receiversOf(ctx, backup, signal);
+    const receivers = await (backup.receivers?.() ?? receiversOf(ctx, backup, signal));
     if (receivers === undefined) return await throughLocalStore(ctx, backup, signal);
     return await withoutLocalCopy(ctx, backup, receivers, false, signal).catch((error: unknown) => {
       if (!hasCode(error, 'not_found') || receivers.size === 0 || signal.aborted) throw error;
@@ -92,11 +97,11 @@ function presentHolders({ peer, dataRoot }: BackupContext, set: DataSetId): Node
   return others.length > 0 || hasLiveCopy ? others : undefined;
 }
 
-async function throughLocalStore(
+async function throughLocalStore<T extends Taken>(
   ctx: BackupContext,
-  backup: BackupToStore,
+  backup: BackupToStore<T>,
   signal: AbortSignal,
-): Promise<StoredSnapshot> {
+): Promise<Stored<T>> {
   const { set, previous } = backup;
   const base = newestOf(ctx, set);
   // A tracked capture takes for granted that the chunks of the last one are here.
@@ -124,13 +129,13 @@ async function throughLocalStore(
 /** By machine context and data set: the last snapshot whose index is known to be complete here. */
 const indexed = new WeakMap<BackupContext['locks'], Map<DataSetId, ChunkId>>();
 
-async function withoutLocalCopy(
+async function withoutLocalCopy<T extends Taken>(
   ctx: BackupContext,
-  backup: BackupToStore,
+  backup: BackupToStore<T>,
   receivers: Set<NodeId>,
   readsAll: boolean,
   signal: AbortSignal,
-): Promise<StoredSnapshot> {
+): Promise<Stored<T>> {
   const { blobs } = ctx;
   const { set, previous } = backup;
   const complete = indexed.get(ctx.locks) ?? new Map<DataSetId, ChunkId>();

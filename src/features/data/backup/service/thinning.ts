@@ -1,6 +1,6 @@
 import { GIVE_WAY_ORDER, type Need } from '#core/space/give-way.ts';
 import { everySecond, thinnable } from '#core/state/backup-retention.ts';
-import { ownerOf } from '#core/state/apply-data.ts';
+import { policyOfSet } from '#core/state/apply-data.ts';
 import type { BackupRecord, DataSetId } from '#model/backups.ts';
 import type { ChunkUsage } from '#ports/chunk-store.ts';
 import { commit } from '#services/commit.ts';
@@ -49,7 +49,7 @@ function historiesHere({ peer, clock }: Deps): History[] {
   const state = peer.state();
   const histories = [...(state.dataSetsByHolder.get(peer.self) ?? [])].flatMap((id) => {
     const set = state.dataSets.get(id);
-    const candidates = set === undefined ? [] : thinnable(set, ownerOf(state, id)?.task.spec.backup, clock.wall());
+    const candidates = set === undefined ? [] : thinnable(set, policyOfSet(state, set), clock.wall());
     const backups = candidates.filter(({ holders }) => holders.includes(peer.self));
     return backups.length === 0 ? [] : [{ set: id, backups }];
   });

@@ -1,4 +1,6 @@
 import { groupOwner } from '#core/state/groups.ts';
+import { hostPathUses } from '#core/state/host-path-data.ts';
+import { partsOfDataSet } from '#model/backups.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -94,8 +96,9 @@ export function coverageOf(state: ClusterState, wall: number): Coverage {
       // A member's data is in its owner's backups.
       const both = [task, groupOwner(state, task.spec) ?? []].flat();
       const paths = both.flatMap((one) => dataLocation(state, one).leftBehind);
+      const hostPaths = hostPathUses(state, task);
       return best({
-        names: both.map(({ spec }) => spec.name),
+        names: [...both.map(({ spec }) => spec.name), ...hostPaths.map(({ set }) => partsOfDataSet(set).taskName)],
         createdAt: Math.max(...both.map(({ acceptedAt }) => acceptedAt)),
         ...(paths.length > 0 && { gap: { dataAt: null, reason: `no backup of ${[...new Set(paths)].join(', ')}` } }),
       });

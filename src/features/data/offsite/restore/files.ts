@@ -3,7 +3,7 @@ import { basename, dirname, posix, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { ApiClient } from '#client/api-client.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { isBelow, locate } from '#model/data-paths.ts';
+import { isBelow, locate, noSuchPath } from '#model/data-paths.ts';
 import { databaseWarnings, expectWholeDatabases } from '#model/databases.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { printableOf } from '#model/file-names.ts';
@@ -22,7 +22,7 @@ import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { Source } from '#features/data/export/client.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { isolatePath } from './isolated-path.ts';
-import { findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
+import { findSavedHostPath, findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
 import { type ReplacedPath, WHOLE_FOLDER } from './schemas.ts';
 import { writeFiles } from './write-files.ts';
 
@@ -34,12 +34,20 @@ function find(source: Source, wanted: TaskPath): Promise<SavedPath> {
   return findSavedPath(savedTasks(source), wanted, async (data, path) => !!(await lookUp(treeOf(source, data), path)));
 }
 
+async function findOnHost(source: Source, wanted: TaskPath): Promise<SavedPath | undefined> {
+  const found = findSavedHostPath(savedTasks(source), source.manifest.keptData ?? [], wanted);
+  if (found === undefined) return undefined;
+  noteSnapshot(source);
+  if (!(await lookUp(treeOf(source, found.data), found.path))) throw noSuchPath(wanted.path);
+  return found;
+}
+
 export async function copyOut(source: Source, wanted: TaskPath, to: string): Promise<void> {
   const target = resolve(to);
   const isDirectory = async (path: string) => (await stat(path).catch(() => undefined))?.isDirectory() === true;
   const dir = (await isDirectory(target)) || to.endsWith('/') ? target : dirname(target);
   if (!(await isDirectory(dir))) throw new TaskOrgError('invalid_input', `there is no directory ${dir}`);
-  const saved = await find(source, wanted);
+  const saved = (await findOnHost(source, wanted)) ?? (await find(source, wanted));
   const top = dir === target ? basename(resolve('/', wanted.path)) || saved.name : basename(target);
   const progress = showProgress(process.stderr.isTTY !== true);
   async function* counted(): AsyncGenerator<TreeEntry | Uint8Array> {

@@ -1,5 +1,8 @@
+import { posix } from 'node:path';
+import { HOST_PATH_PART, hostPathBehind, isHostPathSet, isSetOfPath } from '#model/host-path-backups.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { imageVolumeAt, locate } from '#model/data-paths.ts';
+import { imageVolumeAt, inBackup, locate } from '#model/data-paths.ts';
+import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { printableOf } from '#model/file-names.ts';
 import type { ExportedData } from '#features/data/export/client.ts';
@@ -54,4 +57,29 @@ export async function findSavedPath(
       hint: '--at chooses an earlier snapshot; symbolic links in the path are not followed',
     });
   return { name, slot, data, path };
+}
+
+/** For `SET:/path`, and for `TASK:/path` in a host path. Throws invalid_input if several machines had that path. */
+export function findSavedHostPath(
+  saved: readonly SavedTask[],
+  keptData: readonly { readonly name: string; readonly data: readonly ExportedData[] }[],
+  wanted: TaskPath,
+): SavedPath | undefined {
+  const sets = keptData.flatMap(({ name, data }) =>
+    data.flatMap((one) => (isHostPathSet(dataSetOf(name, one.slot)) ? { name, slot: one.slot, data: one } : [])),
+  );
+  const inPart = (path: string): string => printableOf(inBackup(undefined, `${HOST_PATH_PART}/${path}`));
+  const named = sets.find(({ name, slot }) => wanted.task === name || wanted.task === dataSetOf(name, slot));
+  if (named !== undefined) return { ...named, path: inPart(wanted.path) };
+  const path = hostPathBehind(findSaved(saved, wanted.task).task.spec, wanted.path);
+  for (let top = path; top !== undefined && top !== '/'; top = posix.dirname(top)) {
+    const [found, ...others] = sets.filter(({ name, slot }) => isSetOfPath(dataSetOf(name, slot), top));
+    if (found === undefined) continue;
+    if (others.length === 0) return { ...found, path: inPart(path?.slice(top.length) ?? '') };
+    const times = [found, ...others].map(({ name, data }) => `${name} (${formatTime(data.at)})`);
+    throw new TaskOrgError('invalid_input', `the snapshot has ${top} of several machines`, {
+      hint: `write one of these in place of the task, as in NAME:/ - ${times.join(', ')}`,
+    });
+  }
+  return undefined;
 }

@@ -20,12 +20,14 @@ export async function openForReading(
   const bySet = new Map<string, StoredSnapshot[]>();
   const listed: { snapshot: (typeof sound)[0]; about: Omit<StoredSnapshot, 'root'>; stacks: Set<unknown> }[] = [];
   for (const snapshot of sound) {
-    const { tasks, clusterId, dataKeys } = snapshot.open(key);
+    const { tasks, keptData = [], clusterId, dataKeys } = snapshot.open(key);
     const about = { at: snapshot.about.at, ...(clusterId !== job.clusterId && { dataKeys: [...dataKeys] }) };
-    const roots = tasks.flatMap(({ name, data, seeds = [] }) => [
-      ...data.map(({ slot, root }) => [dataSetOf(name, slot), root] as const),
-      ...seeds.map((seed) => [dataSetOf(seed.name, 0), seed.root] as const),
-    ]);
+    const roots = [...tasks, ...keptData.map((one) => ({ ...one, seeds: [] }))].flatMap(
+      ({ name, data, seeds = [] }) => [
+        ...data.map(({ slot, root }) => [dataSetOf(name, slot), root] as const),
+        ...seeds.map((seed) => [dataSetOf(seed.name, 0), seed.root] as const),
+      ],
+    );
     for (const [set, root] of new Map(roots)) bySet.set(set, [...(bySet.get(set) ?? []), { ...about, root }]);
     listed.push({ snapshot, about, stacks: new Set(tasks.map(({ document }) => document.stack)) });
   }

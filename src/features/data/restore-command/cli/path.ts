@@ -1,8 +1,10 @@
+import { dirname } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { listFiles, restorePath } from '#features/data/backup-files/cli.ts';
 import { listTargets, loadSnapshotRestores } from '#features/data/offsite/cli.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { quoteWord } from '#model/shell-words.ts';
+import { findOnHost } from '#terminal/host-path.ts';
 import { note } from '#terminal/output.ts';
 import { askForChoice, namesLike } from './choices.ts';
 import { withSnapshot } from './from-snapshot.ts';
@@ -44,9 +46,21 @@ async function requireTask(client: ApiClient, name: string): Promise<void> {
   });
 }
 
+/** The peer never writes to a host path, so its owner copies the files there. */
+async function expectNoHostPath(client: ApiClient, task: string, text: string): Promise<void> {
+  const found = await findOnHost(client, text);
+  if (found === undefined) return;
+  const { node, path, source } = found;
+  const to = source.endsWith('/.') ? path : dirname(path);
+  throw new TaskOrgError('refused', `${text} is ${path} on ${node}, to which only a command on that machine writes`, {
+    hint: `find its version with task-org volume files ${quoteWord(text)} --versions, stop ${task}, and run there: sudo task-org volume cp -a --backup ID ${quoteWord(source)} ${quoteWord(to)}`,
+  });
+}
+
 export async function restoreOnePath(client: ApiClient, text: string, given: Flags): Promise<void> {
   const task = text.slice(0, text.indexOf(':'));
   await requireTask(client, task);
+  await expectNoHostPath(client, task, text);
   const isByPeers = await isReadByPeers(client, given);
   explainInterrupt(given, isByPeers ? text : undefined);
   if (!isByPeers) return restoreFromLocation(client, text, given);

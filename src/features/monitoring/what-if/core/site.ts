@@ -1,5 +1,6 @@
 import { groupOwner } from '#core/state/groups.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { writtenDataBinds } from '#model/host-path-backups.ts';
 import { unprotectedPaths } from '#model/image-volumes.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { SiteLossView, SiteWhatIfView } from '#model/offsite-views.ts';
@@ -11,7 +12,8 @@ import { targets } from '#features/data/offsite/model.ts';
 
 const byName = (a: { name: string }, b: { name: string }): number => (a.name < b.name ? -1 : 1);
 const hasOwnData = (task: TaskRecord | undefined): boolean =>
-  task !== undefined && (task.spec.backup !== undefined || unprotectedPaths(task).length > 0);
+  task !== undefined &&
+  (task.spec.backup !== undefined || unprotectedPaths(task).length + writtenDataBinds(task.spec).length > 0);
 
 /** What the off-site targets would bring back after the loss of every machine. */
 export function whatIfSite(state: ClusterState, wall: number): SiteWhatIfView {

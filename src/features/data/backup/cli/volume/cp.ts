@@ -10,6 +10,7 @@ import { packFiles, readFiles } from '#services/archive/pack.ts';
 import { readTar } from '#services/archive/tar-reader.ts';
 import { expectOwnerAllowed, unpackFiles } from '#services/archive/unpack.ts';
 import { clientAction, examples } from '#terminal/command.ts';
+import { findOnHost } from '#terminal/host-path.ts';
 import { bytes, print, printWarnings, shortId } from '#terminal/output.ts';
 import { noteUndo } from '#terminal/replaced-data.ts';
 import type { ImportView } from '#features/data/backup/schemas.ts';
@@ -92,7 +93,7 @@ export function cpCommand(volume: Command): void {
   clientAction(command, async (client, from: string, to: string, flags: CopyFlags) => {
     const { backup, archive, wholeDatabase, partOfDatabase } = flags;
     const kept = archive && { archive: 'true' };
-    const source = inTask(from);
+    const source = inTask(inTask(from) ? ((await findOnHost(client, from))?.source ?? from) : from);
     const target = inTask(to);
     if ((source === undefined) === (target === undefined))
       throw new TaskOrgError('invalid_input', 'expected one TASK:PATH and one path of this machine', {

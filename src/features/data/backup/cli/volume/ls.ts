@@ -36,20 +36,22 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
     printList(
       listing,
       [
-        { title: 'DATA OF', value: (v) => v.id, width: 32 },
+        { title: 'DATA OF', value: (v) => v.id, width: 56 },
         {
           title: 'VOLUMES',
           priority: 'low',
           value: (v) =>
             v.filesOf
               ? `${v.filesOf.label} of ${v.filesOf.task}`
-              : v.volumes.map((m) => `${m.name}:${m.path}`).join(','),
+              : (v.hostPath?.path ?? v.volumes.map((m) => `${m.name}:${m.path}`).join(',')),
           width: 36,
         },
         {
           title: 'NODE',
           value: (v) =>
-            v.node ?? (new RegExp(SEED_PATTERN).test(v.task) ? '(uploaded files)' : v.removed ? '(task removed)' : '-'),
+            v.node ??
+            v.hostPath?.node ??
+            (new RegExp(SEED_PATTERN).test(v.task) ? '(uploaded files)' : v.removed ? '(task removed)' : '-'),
           width: 24,
         },
         { title: 'SIZE', value: (v) => describeVolumeSize(v, bytes) },

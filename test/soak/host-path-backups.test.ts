@@ -1,0 +1,191 @@
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { BUSYBOX_IMAGE, busyboxImage } from '#chaos/scenario/hosts/image.ts';
+import { peerProgram } from '#chaos/scenario/peer-command.ts';
+import { until } from '#chaos/scenario/until.ts';
+import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
+import { type Fleet, fleetOnHosts } from '#test/fixtures/fleet.ts';
+import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
+import { lacks } from '#test/fixtures/prerequisites.ts';
+
+// One story: the tests run in order. Each host has its own /var/lib, and the folders are on host 3, which is lost at the end.
+
+const HOSTS = [1, 2, 3];
+const TEST_MS = 180_000;
+const WAIT_MS = 60_000;
+const POLL = { timeout: WAIT_MS, interval: 500 };
+const CONFIG = '/etc/peer.yaml';
+const ROOT = '/var/lib/apps';
+const NOTES = `${ROOT}/home/notes`;
+const DISK = `${ROOT}/home/disk`;
+const TARGET = join(tmpdir(), 'tohb-target');
+let lab: HostLab;
+let fleet: Fleet;
+
+const shell = (host: number, script: string): Promise<string> => lab.run(host, ['sh', '-c', script]);
+const program = (): string[] => [
+  process.execPath,
+  join(dirname(peerProgram()), 'task-org.js'),
+  '--data-dir',
+  join(lab.homeInside, 'task-org'),
+];
+
+/** All output, and `FAILED` after an error. */
+async function taskOrg(host: number, args: readonly string[], input = ''): Promise<string> {
+  const { code, stdout, stderr } = await lab.exec(host, [...program(), ...args], { input, timeoutMs: TEST_MS });
+  return `${stdout}${stderr}${code === 0 ? '' : 'FAILED'}`;
+}
+
+async function succeed(host: number, args: readonly string[], input = ''): Promise<string> {
+  const output = await taskOrg(host, args, input);
+  expect(output).not.toContain('FAILED');
+  return output;
+}
+
+const up = (name: string, services: object): Promise<string> =>
+  succeed(3, ['compose', '-f', '-', 'up', '-d'], JSON.stringify({ name, services }));
+const idle = (...volumes: string[]) => ({
+  image: BUSYBOX_IMAGE,
+  command: 'sleep 999',
+  stop_signal: 'SIGKILL',
+  volumes,
+});
+
+async function listed<T>(...args: string[]): Promise<T[]> {
+  const lines = (await succeed(1, [...args, '--format', 'json'])).split('\n');
+  return lines.filter((line) => line.startsWith('{')).map((line) => JSON.parse(line));
+}
+
+const setOf = (path: string): Promise<string> =>
+  until(`a backup of ${path}`, WAIT_MS, async () => {
+    const all = await listed<VolumeView>('volume', 'ls');
+    return all.find(({ hostPath, copies }) => hostPath?.path === path && copies > 0)?.id;
+  });
+
+/** A client stores a note through the application. */
+async function write(note: string): Promise<void> {
+  const send = () => shell(1, `echo ${note} | busybox nc ${lab.address(3)} 7000`);
+  await until(`${note} is acknowledged`, WAIT_MS, async () => (await send()).trim() === 'stored');
+}
+
+const hostsRunning = async (task: string): Promise<number[]> => {
+  const up = HOSTS.filter((host) => lab.isUp(host));
+  const ids = await Promise.all(up.map((host) => shell(host, `docker ps -q -f name=taskorg-${task}-`)));
+  return up.filter((_, i) => ids[i] !== '');
+};
+
+describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_MS }, () => {
+  beforeAll(async () => {
+    const dir = join(tmpdir(), 'tohb');
+    lab = createHostLab({ hosts: HOSTS.length, dir, prefix: 'tohb', subnet: '10.162.7.0/24', docker: true });
+    fleet = fleetOnHosts(lab, () => ['--config', CONFIG]);
+    await lab.up();
+    const settings = `printf 'allow: [${ROOT}, ${TARGET}]\\ndata: {quota: 400MiB}\\n' >${CONFIG}`;
+    await Promise.all(HOSTS.flatMap((host) => [lab.loadImage(host, busyboxImage()), shell(host, settings)]));
+    await fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
+    await shell(1, `rm -rf ${TARGET}; mkdir ${TARGET}`);
+  }, TEST_MS);
+  afterEach(async ({ task }) => {
+    if (task.result?.state !== 'fail') return;
+    for (const args of [['status'], ['volume', 'ls'], ['why', 'notes-app']])
+      process.stdout.write(await taskOrg(1, args));
+  });
+  afterAll(async () => {
+    await shell(1, `rm -rf ${TARGET}`);
+    fleet.close();
+    await lab.down();
+  }, TEST_MS);
+
+  it('backs up what services write, and stores an inner folder only once', async () => {
+    await shell(3, `mkdir -p ${NOTES} ${ROOT}/films; cd ${ROOT}; echo 0 >home/notes/first; echo top >home/top`);
+    await shell(3, `cd ${ROOT}; echo film >films/one; echo setting >app.ini`);
+    const store = 'read note; echo $note >/data/$note; sync; echo stored';
+    await up('notes', {
+      app: {
+        ...idle(`${NOTES}:/data`, `${ROOT}/app.ini:/etc/app.ini`),
+        command: ['busybox', 'nc', '-ll', '-p', '7000', '-e', 'sh', '-c', store.replaceAll('$', '$$$$')],
+        ports: ['7000:7000'],
+      },
+    });
+    await up('browser', { tool: idle(`${ROOT}/home:/srv`) });
+    await up('player', { app: idle(`${ROOT}/films:/films:ro`) });
+    await write('milk');
+    await Promise.all([NOTES, `${ROOT}/home`, `${ROOT}/app.ini`].map(setOf));
+
+    expect(await succeed(1, ['volume', 'files', 'notes-app:/data'])).toContain('milk');
+    expect(await succeed(1, ['volume', 'files', 'browser-tool:/srv'])).not.toContain('notes');
+    expect(await succeed(1, ['volume', 'files', 'browser-tool:/srv/notes'])).toContain('milk');
+    await succeed(1, ['volume', 'cp', 'notes-app:/etc/app.ini', '/var/lib/app.ini']);
+    expect(await shell(1, 'cat /var/lib/app.ini')).toBe('setting\n');
+    await expect.poll(() => taskOrg(1, ['status']), POLL).toContain('at risk in 0 of 2');
+    expect(await taskOrg(1, ['what-if', 'node3'])).toMatch(/notes-app.*in a backup/);
+  });
+
+  it('puts files back only on request, with the command that it names', async () => {
+    const set = await setOf(NOTES);
+    await shell(3, `echo sour >${NOTES}/milk; rm ${NOTES}/first`);
+    const [backup] = await listed<BackupView>('backup', 'ls', set);
+    expect(await taskOrg(1, ['restore', 'notes-app:/data/milk'])).toMatch(/volume cp -a .*FAILED/s);
+    expect(await shell(3, `cat ${NOTES}/milk`)).toBe('sour\n');
+    await succeed(3, ['volume', 'cp', '-a', '--backup', backup?.id ?? '', `${set}:/.`, NOTES]);
+    expect(await shell(3, `cat ${NOTES}/first ${NOTES}/milk`)).toBe('0\nmilk\n');
+  });
+
+  it('sends a large folder straight to other machines, and reports one that does not fit until backups are off', async () => {
+    await shell(3, `cd ${ROOT}; mkdir fits huge; head -c 140M /dev/urandom >fits/a; truncate -s 300M huge/a`);
+    await up('large', { fits: idle(`${ROOT}/fits:/data`), huge: idle(`${ROOT}/huge:/data`) });
+    const [backup] = await listed<BackupView>('backup', 'ls', await setOf(`${ROOT}/fits`));
+    expect(backup?.holders).toEqual(['node1', 'node2']);
+    await expect.poll(() => taskOrg(1, ['status']), POLL).toMatch(/huge on node3 is in no backup: no machine has room/);
+    await succeed(1, ['backup', 'policy', 'large-huge', 'off']);
+    await expect.poll(() => taskOrg(1, ['status']), POLL).toMatch(/at risk in 0 of 3.*1 task with backup: off/s);
+  });
+
+  it('does not take the mount point of a missing disk for its files', async () => {
+    const image = '/var/lib/disk.img';
+    await shell(3, `truncate -s 16M ${image}; mkfs.ext4 -q ${image}; mkdir ${DISK}; mount -o loop ${image} ${DISK}`);
+    await shell(3, `echo photo >${DISK}/one`);
+    await up('photos', { app: idle(`${DISK}:/data`) });
+    const set = await setOf(DISK);
+    await succeed(1, ['stop', 'photos-app', 'browser-tool']);
+    await shell(3, `umount ${DISK}; echo stray >${DISK}/two`);
+    expect(await taskOrg(1, ['backup', 'now', set])).toMatch(/no disk is mounted.*FAILED/s);
+    expect(await taskOrg(1, ['status'])).toContain(`no disk is mounted at ${DISK}`);
+    expect(await taskOrg(1, ['volume', 'files', `${set}:/.`, '--at', 'now'])).toContain('files/one');
+    await succeed(1, ['rm', 'photos-app', 'browser-tool']);
+  });
+
+  it('gives the files back after the machine is lost, from the cluster and from off-site', async () => {
+    const set = await setOf(NOTES);
+    await write('eggs');
+    await succeed(1, ['offsite', 'add', 'usb', TARGET, '--key-file', '/var/lib/usb.key']);
+    await succeed(1, ['offsite', 'now']);
+    // Another machine has other files under the name of the folder that is only read.
+    await shell(2, `mkdir -p ${ROOT}/films; echo other >${ROOT}/films/two`);
+    await lab.kill(3);
+
+    await expect.poll(() => taskOrg(1, ['status']), POLL).toContain('machine node3: dead');
+    expect(await taskOrg(1, ['why', 'notes-app'])).toContain(`volume cp -a ${set.slice(0, -2)}:/. ${NOTES}`);
+    await expect.poll(() => taskOrg(1, ['why', 'player-app']), POLL).toMatch(/onNodeLoss: wait|waits for node3/);
+    expect(await hostsRunning('player-app')).toEqual([]);
+
+    const fromTarget = ['--from', TARGET, '--key-file', '/var/lib/usb.key'];
+    await succeed(1, ['offsite', 'cp', 'notes-app:/data', '/var/lib/from-offsite', ...fromTarget]);
+    expect(await shell(1, 'cd /var/lib/from-offsite; cat milk eggs')).toBe('milk\neggs\n');
+    expect(await succeed(1, ['volume', 'files', `${set}:/.`, '--offsite'])).toContain('eggs');
+
+    await succeed(1, ['node', 'rm', 'node3', '--yes']);
+    await expect.poll(() => taskOrg(1, ['why', 'notes-app']), POLL).toContain('whose files are in a backup');
+    expect(await hostsRunning('notes-app')).toEqual([]);
+    await succeed(1, ['stop', 'notes-app']);
+    await succeed(2, ['volume', 'cp', '-a', `${set}:/.`, NOTES]);
+    await succeed(2, ['volume', 'cp', '-a', `${await setOf(`${ROOT}/app.ini`)}:/app.ini`, `${ROOT}/app.ini`]);
+    await succeed(1, ['start', 'notes-app']);
+    await expect.poll(() => hostsRunning('notes-app'), POLL).toEqual([2]);
+    const [container] = await lab.findRunning([2], 'notes-app');
+    expect(await lab.runInContainer(2, container?.name ?? '', ['cat', '/data/milk', '/data/eggs'])).toBe(
+      'milk\neggs\n',
+    );
+  });
+});
