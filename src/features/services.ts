@@ -211,7 +211,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createStrategyService(ctx),
     createOneOffService(ctx, projectVolumes.transfers),
     createPeerUpgradeService(ctx, blobs),
-    createAdoptService(ctx, replication, blobs, images, containerFiles),
+    createAdoptService(ctx, replication, blobs, images, containerFiles, projectVolumes.edits),
     createRebootService(ctx, {
       isSaved: backup.isSaved,
       copyImage: ({ image, on }, signal) => images.operations.bring(image, on, () => {}, signal),

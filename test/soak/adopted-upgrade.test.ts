@@ -200,14 +200,22 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
     await eventually(async () => expect(await version()).toBe(RECORDS_VERSION));
     for (const host of HOSTS) expect(await keysAt(host)).toEqual(dataKeys);
     expect(await rows(NOTES_PORT)).toEqual(['under-docker', 'before-rotation', 'after-rotation']);
-    for (const dist of [RELEASED, CURRENT])
-      expect((await sh(dist, 'task-org up -d')).match(/shop-\w+ unchanged/g)).toHaveLength(2);
     expect(await startedContainers()).toEqual(containers);
   });
 
-  it('is watched for edits, although the release has left no record of its folders', async () => {
-    const changes = await sh(CURRENT, 'echo edited >conf/new; task-org adopt --changes; rm conf/new');
-    expect(changes).toMatch(/shop\/conf\/new\n.*task-org up/);
+  it('gets saved edits without an up, although the release has left no record of its folders', async () => {
+    await eventually(() => lab.run(HOME, ['test', '-e', `${lab.homeInside}/task-org/bind-homes.json`]));
+    for (const text of ['edited', 'shipped']) {
+      await sh(CURRENT, `echo ${text} >conf/site`);
+      await eventually(async () => expect(await get(APP_PORT, 'conf/site')).toBe(`${text}\n`));
+    }
+  });
+
+  it('is not restarted by the next up of either release', async () => {
+    const containers = await startedContainers();
+    for (const dist of [RELEASED, CURRENT])
+      expect((await sh(dist, 'task-org up -d')).match(/shop-\w+ unchanged/g)).toHaveLength(2);
+    expect(await startedContainers()).toEqual(containers);
   });
 
   it('has its Compose files from before and after the rotation, on a machine that never had the project', async () => {

@@ -44,8 +44,10 @@ const clone = (users: string): string =>
   `echo '${JSON.stringify({ services: { web, app }, volumes: { data: {} } })}' >compose.yaml; mkdir -p conf/sub; echo 1 | tee conf/a conf/b conf/sub/c; echo ${users} >users`;
 
 /** Through the engine, since `task-org exec` would deliver the edits first. */
-const inWeb = (script: string) => on(2, `docker exec $(docker ps -q --filter name=site-web) sh -c '${script}'`);
-const webRun = () => on(2, `docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -q --filter name=site-web)`);
+const inWeb = (script: string) =>
+  on(2, `docker exec $(docker ps -q --filter label=org.task-org.name=site-web) sh -c '${script}'`);
+const webRun = () =>
+  on(2, `docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -q --filter label=org.task-org.name=site-web)`);
 const untilWebHas = (path: string, text: string) => expect.poll(() => inWeb(`cat ${path}`), SOON).toBe(text);
 
 describe.skipIf(lacks('soak', 'lab', 'program:docker-compose'))(
@@ -86,7 +88,10 @@ describe.skipIf(lacks('soak', 'lab', 'program:docker-compose'))(
     });
 
     it('cause the inotify events of a write', async () => {
-      const pid = await on(2, `docker inspect -f '{{.State.Pid}}' $(docker ps -q --filter name=site-web)`);
+      const pid = await on(
+        2,
+        `docker inspect -f '{{.State.Pid}}' $(docker ps -q --filter label=org.task-org.name=site-web)`,
+      );
       const watch = `fs.watch('/proc/${pid.trim()}/root/conf', (event, name) => event === 'change' && process.exit(console.log(name)))`;
       const events = lab.run(2, ['timeout', '20', process.execPath, '-e', watch]);
       const edits = setInterval(() => void on(1, 'date +%N >conf/a'), 1000);

@@ -19,6 +19,7 @@ import { StackParams as params } from '#features/applications/compose/schemas.ts
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import type { ContainerFilesService } from '#features/data/container-files/service.ts';
+import type { ProjectVolumeService } from '#features/data/project-volumes/service.ts';
 import type { ReplicationService } from '#features/data/replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
 import { whyClientsMayHaveWritten } from './core/early-clients.ts';
@@ -40,6 +41,7 @@ export function createAdoptService(
   blobs: BlobService,
   images: ImageService,
   files: Pick<ContainerFilesService, 'save'>,
+  edits: Pick<ProjectVolumeService['edits'], 'pickUp'>,
 ): FeatureService {
   const addEjectRoutes = ejectRoutes(ctx, replication, blobs, images);
   const holdersOf = (stack: string, signal: AbortSignal): Promise<Holders> =>
@@ -76,7 +78,16 @@ export function createAdoptService(
       {
         kind: ORIGINAL_FAULTS.containers,
         ...timing,
-        run: async () => (await watchOriginals())?.checkContainers() ?? 'healthy',
+        run: async () => {
+          const watch = await watchOriginals();
+          if (watch === undefined) return 'healthy';
+          // Reading a folder may take longer than a check.
+          import('./originals/earlier-binds.ts')
+            .then(({ adoptedBinds }) => adoptedBinds(peer.state(), peer.self, ctx.dataDir))
+            .then(edits.pickUp)
+            .catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'adopted binds are not watched yet'));
+          return await watch.checkContainers();
+        },
       },
       {
         kind: ORIGINAL_FAULTS.folders,

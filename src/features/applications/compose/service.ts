@@ -18,6 +18,7 @@ export { deployEdit, deployFiles, type FilesContext, specsOfRevision } from './s
 export type { Handover } from './service/deploy.ts';
 export { editorOf, filesContexts } from './service/files-routes.ts';
 export { findStored } from './service/stored-files.ts';
+export { isFromGit } from './stored-project.ts';
 export { takeDown } from './service/take-down.ts';
 export { storeValues, withStoredNames } from './service/specs.ts';
 

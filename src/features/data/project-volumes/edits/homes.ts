@@ -96,11 +96,14 @@ export class HomeFolders {
     const [reader] = readersOf(state, volume);
     if (reader === undefined || bindHomes.get(state, volume) || this.#adopted.has(volume) || this.#obstacle(path))
       return;
+    this.#adopted.set(volume, bind);
     const scan = await this.#scan(path).catch(() => undefined);
     if (scan !== undefined && hasDigest(reader.seed, scan.digest)) {
       const home = { folder: this.folderOf(path), deployed: reader.seed, seen: reader.seed };
       const command = recordHomes.create(metaOf(this.#api), { binds: [{ volume, home }], isFirst: true });
-      return await this.register([bind], () => commitAndApply(this.#api, path, command));
+      // After a failure, the next call tries again.
+      const registered = this.register([bind], () => commitAndApply(this.#api, path, command));
+      return await registered.finally(() => this.#adopted.delete(volume));
     }
     const uploadedAt = newestOf(this.#ctx, reader.seed)?.at ?? 0;
     const isEdited = scan !== undefined && (await hasChangedSince(Buffer.from(path), uploadedAt).catch(() => false));
