@@ -230,7 +230,11 @@ export const BENCHES: ReadonlyMap<
   ['adopt', { about: 'the first copy of adopt (against rsync -a), and its downtime', run: benchAdopt, trials: 3 }],
   [
     'live-folder',
-    { about: 'delay and throughput of a live folder (against rclone mount)', run: benchLiveFolder, trials: 5 },
+    {
+      about: 'delay, throughput and a walk of a live folder (against the disk and rclone mount)',
+      run: benchLiveFolder,
+      trials: 3,
+    },
   ],
   ['page', { about: 'size and speed of the web page with 1,000 tasks (needs no hosts)', run: benchPage, trials: 5 }],
   [

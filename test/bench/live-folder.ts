@@ -1,6 +1,9 @@
+import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { promisify } from 'node:util';
 import { BUSYBOX_IMAGE } from '#chaos/scenario/hosts/image.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { ExampleApp } from '#test/fixtures/example-app.ts';
@@ -11,8 +14,14 @@ import { type BenchContext, inTurn, onHosts } from './rig.ts';
 const [FOLDER_HOST, TASK_HOST] = [1, 2];
 const ALLOWED_MS = 2000;
 const SMALL = randomBytes(100_000);
-const LARGE_BYTES = 64e6;
-const [OURS, RCLONE] = ['task-org', 'rclone mount'];
+const LARGE_BYTES = 128e6;
+const TREE = { directories: 1000, files: 100 };
+/** Longer than either mount caches a listing. */
+const CACHE_MS = 1100;
+const LOCAL = 'task-org, local';
+const REMOTE = 'task-org, remote';
+const DISK = 'disk';
+const RCLONE = 'rclone mount';
 
 /** A mount, and the directory that it shows. */
 interface Side {
@@ -32,26 +41,43 @@ async function timeArrival(from: string, to: string, data: Buffer): Promise<numb
   return elapsedMs;
 }
 
-async function timeRead({ folder, volume }: Side, data: Buffer): Promise<number> {
-  const name = randomBytes(6).toString('hex');
-  await writeFile(join(volume, name), data);
-  await pollUntil(() => stat(join(folder, name)).catch(() => undefined), { everyMs: 10, timeoutMs: 10_000 });
+async function timed(command: string, ...args: string[]): Promise<{ seconds: number; stdout: string }> {
   const start = performance.now();
-  const read = await readFile(join(folder, name));
-  const elapsedMs = performance.now() - start;
-  if (!read.equals(data)) throw new Error(`${name} differs in ${folder}`);
+  const { stdout } = await promisify(execFile)(command, args);
+  return { seconds: (performance.now() - start) / 1000, stdout };
+}
+
+/** Copies the large file into the volume or the folder, and compares the copy in the volume. Returns MB/s. */
+async function copyRate(source: string, { folder, volume }: Side, direction: 'write' | 'read'): Promise<number> {
+  const name = randomBytes(6).toString('hex');
+  const inFolder = join(folder, name);
+  const target = direction === 'write' ? inFolder : join(volume, name);
+  const written = await timed('dd', `if=${source}`, `of=${target}`, 'bs=1M', 'conv=fsync');
+  await pollUntil(() => stat(inFolder).catch(() => undefined), { everyMs: 10, timeoutMs: 10_000 });
+  const { seconds } = direction === 'write' ? written : await timed('dd', `if=${inFolder}`, 'of=/dev/null', 'bs=1M');
+  await timed('cmp', source, direction === 'write' ? join(volume, name) : inFolder);
   await rm(join(volume, name));
-  return elapsedMs;
+  return LARGE_BYTES / 1e6 / seconds;
+}
+
+async function timeWalk({ folder }: Side): Promise<number> {
+  await delay(CACHE_MS);
+  // Asking for the size makes find call stat.
+  const { seconds, stdout } = await timed('find', join(folder, 'tree'), '-type', 'f', '-size', '0', '-printf', '.');
+  if (stdout.length !== TREE.directories * TREE.files) throw new Error(`${folder} shows ${stdout.length} files`);
+  return seconds;
 }
 
 export async function benchLiveFolder(context: BenchContext): Promise<BenchReport> {
-  const large = randomBytes(LARGE_BYTES);
-  const rate = (ms: number): number => LARGE_BYTES / 1000 / ms;
-  const cases: [metric: string, unit: 'ms' | 'MB/s', measure: (side: Side) => Promise<number>][] = [
+  const large = join(context.dir, 'live-folder-source');
+  await mkdir(context.dir, { recursive: true });
+  await writeFile(large, randomBytes(LARGE_BYTES));
+  const cases: [metric: string, unit: 'ms' | 's' | 'MB/s', measure: (side: Side) => Promise<number>][] = [
     ['a dropped file reaches the volume', 'ms', ({ folder, volume }) => timeArrival(folder, volume, SMALL)],
     ["the task's file appears in the folder", 'ms', ({ folder, volume }) => timeArrival(volume, folder, SMALL)],
-    ['writing', 'MB/s', ({ folder, volume }) => timeArrival(folder, volume, large).then(rate)],
-    ['reading', 'MB/s', (side) => timeRead(side, large).then(rate)],
+    ['writing', 'MB/s', (side) => copyRate(large, side, 'write')],
+    ['reading', 'MB/s', (side) => copyRate(large, side, 'read')],
+    ['a walk', 's', timeWalk],
   ];
   const series: Series[] = [];
   await onHosts(context, 2, true, async (lab, all) => {
@@ -62,11 +88,24 @@ export async function benchLiveFolder(context: BenchContext): Promise<BenchRepor
     try {
       if (context.sides.has('ours')) {
         await cluster.form();
-        const where = `--constraint node.name==node${TASK_HOST} --stop-signal SIGKILL`;
-        await sh(FOLDER_HOST, `task-org run --wait --name app ${where} -v data:/data ${BUSYBOX_IMAGE} sleep 9999`);
-        await sh(FOLDER_HOST, `task-org allow ${home}/live; task-org volume mount app:/data live`);
-        const volume = await sh(TASK_HOST, `docker inspect -f '{{(index .Mounts 0).Source}}' $(docker ps -q)`);
-        sides.set(OURS, { folder: seenFrom(FOLDER_HOST, `${home}/live`), volume: seenFrom(TASK_HOST, volume.trim()) });
+        for (const [subject, name, host] of [
+          [LOCAL, 'local', FOLDER_HOST],
+          [REMOTE, 'remote', TASK_HOST],
+        ] as const) {
+          const where = `--constraint node.name==node${host} --stop-signal SIGKILL`;
+          await sh(
+            FOLDER_HOST,
+            `task-org run --wait --name ${name} ${where} -v data:/data ${BUSYBOX_IMAGE} sleep 9999`,
+          );
+          await sh(FOLDER_HOST, `task-org allow ${home}/${name}; task-org volume mount ${name}:/data ${name}`);
+          const volume = await sh(host, `docker inspect -f '{{(index .Mounts 0).Source}}' $(docker ps -q)`);
+          sides.set(subject, {
+            folder: seenFrom(FOLDER_HOST, `${home}/${name}`),
+            volume: seenFrom(host, volume.trim()),
+          });
+        }
+        const { volume = '' } = sides.get(LOCAL) ?? {};
+        sides.set(DISK, { folder: volume, volume });
       }
       if (context.sides.has('reference')) {
         const [address, password] = [lab.address(TASK_HOST), randomBytes(12).toString('hex')];
@@ -80,10 +119,14 @@ export async function benchLiveFolder(context: BenchContext): Promise<BenchRepor
         const plain = `${home}/plain`;
         sides.set(RCLONE, { folder: seenFrom(FOLDER_HOST, plain), volume: seenFrom(TASK_HOST, plain) });
       }
+      const tree = `mkdir "$0"; cd "$0"; mkdir {1..${TREE.directories}}; printf '%s\\n' {1..${TREE.directories}}/{1..${TREE.files}} | xargs touch; sync -f .`;
       for (const [metric, unit, measure] of cases) {
+        if (measure === timeWalk)
+          for (const volume of new Set(sides.values().map((side) => side.volume)))
+            await timed('bash', '-ec', tree, join(volume, 'tree'));
         const contenders = [...sides].map(([subject, side]) => ({
           subject,
-          trials: subject === OURS ? context.trials : context.referenceTrials,
+          trials: subject === RCLONE ? context.referenceTrials : context.trials,
           trial: () => measure(side),
         }));
         for (const [subject, samples] of await inTurn(context, contenders))
@@ -92,7 +135,8 @@ export async function benchLiveFolder(context: BenchContext): Promise<BenchRepor
     } finally {
       cluster.close();
       // The lab could not delete an immutable directory.
-      await sh(FOLDER_HOST, 'set +e; task-org volume unmount live; chattr -i live; true');
+      await sh(FOLDER_HOST, 'set +e; task-org volume unmount local remote; chattr -i local remote; true');
+      await rm(large);
     }
   });
   const of = (subject: string, metric: string) =>
@@ -100,14 +144,21 @@ export async function benchLiveFolder(context: BenchContext): Promise<BenchRepor
   return {
     name: 'live-folder',
     setting: [
-      `the folder on one host, its files on another; delays with ${SMALL.length / 1000} kB, rates with ${LARGE_BYTES / 1e6} MB`,
+      `delays with ${SMALL.length / 1000} kB, rates with ${LARGE_BYTES / 1e6} MB, a walk with stat of ${TREE.directories * TREE.files} files`,
+      'remote: the files are on another host; disk: the directory of the local volume',
       'rclone: over rclone serve sftp, without a write cache, and with directories cached for 1 s; it does not sync a closed file',
     ],
     series,
     comparisons: cases.flatMap(([metric, unit]) => {
-      const ours = of(OURS, metric);
-      const worst = ours && unit === 'ms' ? [limit(`${metric}: worst`, ours.samples, ALLOWED_MS, 100)] : [];
-      return [compare(metric, ours, of(RCLONE, metric), unit === 'ms' ? 'smaller' : 'larger') ?? [], worst].flat();
+      const remote = of(REMOTE, metric);
+      const better = unit === 'MB/s' ? 'larger' : 'smaller';
+      const worst = remote && unit === 'ms' ? [limit(`${metric}: worst`, remote.samples, ALLOWED_MS, 100)] : [];
+      return [
+        compare(`${metric}: remote, against rclone`, remote, of(RCLONE, metric), better, unit === 'ms' ? null : 2) ??
+          [],
+        compare(`${metric}: local, against the disk`, of(LOCAL, metric), of(DISK, metric), better) ?? [],
+        worst,
+      ].flat();
     }),
   };
 }
