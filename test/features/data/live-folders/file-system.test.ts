@@ -10,6 +10,7 @@ import {
   ERESTART,
   initReply,
   MAX_DATA_BYTES,
+  messageReader,
   OP,
   type Request,
   reply,
@@ -17,6 +18,7 @@ import {
 } from '#features/data/live-folders/fuse/protocol.ts';
 import { Translator } from '#features/data/live-folders/fuse/translator.ts';
 import type { ServerConfig } from '#features/data/live-folders/model.ts';
+import { frame } from '#model/framing.ts';
 import { createRng } from '#model/random.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
@@ -247,3 +249,11 @@ test.each([4096, 16_384, 65_536])(
     expect(initReply(bytes, false).readUInt16LE(28) * bytes).toBe(MAX_DATA_BYTES);
   },
 );
+
+test.each([1, 3, 100])('messages are read from pieces of %i bytes', (size) => {
+  const messages: string[] = [];
+  const read = messageReader((message) => messages.push(String(message)));
+  const bytes = Buffer.concat(['first', '2', 'the third'].map((text) => frame(Buffer.from(text))));
+  for (let at = 0; at < bytes.length; at += size) read(bytes.subarray(at, at + size));
+  expect(messages).toEqual(['first', '2', 'the third']);
+});

@@ -1,10 +1,11 @@
 import { readFileSync, writeFileSync } from 'node:fs';
+import type { Socket } from 'node:net';
 import { constants as os } from 'node:os';
 import { FuseChannel } from '#adapters/host/fuse-channel.ts';
 import { threadOf } from '#adapters/host/fuse-messages.ts';
 import { LIVE_FOLDER_TYPE, readMounts } from '#adapters/host/mounts.ts';
 import { CONNECT_MS, type Folder } from '../model.ts';
-import { announceDeletion, type Connection, connectToServer } from './connect.ts';
+import { announceDeletion, connectToServer } from './connect.ts';
 import { mountLocked, pageBytes } from './mount-point.ts';
 import * as fuse from './protocol.ts';
 import { type Outgoing, Translator } from './translator.ts';
@@ -64,7 +65,7 @@ export class Device {
   readonly #calls = new Map<bigint, Call>();
   /** Set while connecting and while connected. */
   #attempt: AbortController | undefined;
-  #connection: Connection | undefined;
+  #connection: Socket | undefined;
   #isTaskAway = false;
   #activeAt = 0;
   #sentBytes = 0;
@@ -135,7 +136,7 @@ export class Device {
       (this.#isTaskAway ? this.#translator.fallbackFor(request) : undefined);
     if (reply !== undefined) return this.#settle(call, reply);
     this.#timer ??= setInterval(() => this.#tick(), TICK_MS);
-    if (this.#attempt === undefined) void this.#run();
+    if (this.#attempt === undefined) this.#connect();
     else if (this.#connection === undefined || call.deletion === 'announcing') return;
     else if (call.deletion === 'unannounced') void this.#announce(call);
     else this.#send(call, this.#connection);
@@ -149,7 +150,7 @@ export class Device {
     if (!call.isAnswered) this.#dispatch(call);
   }
 
-  #send(call: Call, { socket }: Connection): void {
+  #send(call: Call, socket: Socket): void {
     const outgoing = this.#translator.prepare(call.request, this.#sentBytes < MAX_PIPELINED_BYTES);
     if (typeof outgoing === 'number') return this.#settle(call, fuse.reply(call.request.unique, outgoing));
     call.sent = outgoing;
@@ -168,10 +169,11 @@ export class Device {
     this.#answer(call, reply);
   }
 
-  #onReply(answer: Buffer, { socket }: Connection): void {
+  #onReply(answer: Buffer): void {
+    const socket = this.#connection;
     const call = this.#calls.get(answer.readBigUInt64LE(8));
     const sent = call?.sent;
-    if (call === undefined || sent === undefined) return;
+    if (call === undefined || sent === undefined || socket === undefined) return;
     this.#activeAt = performance.now();
     this.#sentBytes -= call.message.length;
     call.sent = undefined;
@@ -185,30 +187,26 @@ export class Device {
       fuse.sendRequest(socket, fuse.struct(40, 40, OP.release, unique), sent.context);
   }
 
-  /** Connects, and passes replies on until the connection ends. */
-  async #run(): Promise<void> {
-    const attempt = new AbortController();
-    this.#attempt = attempt;
+  #connect(): void {
+    this.#attempt = new AbortController();
     this.#activeAt = performance.now();
     this.#onConnecting();
-    const connection = await connectToServer(this.#agentPath, this.folder.directory, attempt.signal, () => {
-      this.#isTaskAway = true;
-      this.#dispatchAll();
+    connectToServer(this.#agentPath, this.folder.directory, this.#attempt.signal, {
+      onWaiting: () => {
+        this.#isTaskAway = true;
+        this.#dispatchAll();
+      },
+      onConnected: (socket, rootIdentity) => {
+        this.#connection = socket;
+        this.#isTaskAway = false;
+        this.#activeAt = performance.now();
+        this.#translator.onConnected(rootIdentity);
+        this.#raiseReadahead();
+        this.#dispatchAll();
+      },
+      onReply: (answer) => this.#onReply(answer),
+      onEnded: (mayRetry) => this.#disconnect(mayRetry),
     });
-    if (attempt.signal.aborted) return;
-    if (typeof connection === 'string') return this.#disconnect(connection === 'lost');
-    this.#connection = connection;
-    this.#isTaskAway = false;
-    this.#activeAt = performance.now();
-    this.#translator.onConnected(connection.rootIdentity);
-    this.#raiseReadahead();
-    this.#dispatchAll();
-    try {
-      for await (const answer of connection.replies) if (!attempt.signal.aborted) this.#onReply(answer, connection);
-    } catch {
-      // A connection that breaks is handled like one that ends.
-    }
-    if (!attempt.signal.aborted) this.#disconnect(true);
   }
 
   #dispatchAll(): void {
@@ -218,7 +216,6 @@ export class Device {
   /** With `mayRepeat`, requests that cannot have changed anything go to the next connection. All others fail. */
   #disconnect(mayRepeat: boolean): void {
     this.#attempt?.abort();
-    this.#connection?.socket.destroy();
     this.#attempt = undefined;
     this.#connection = undefined;
     this.#isTaskAway = false;

@@ -54,6 +54,7 @@ export class FileSystem {
   readonly #config: ServerConfig;
   readonly #volume: Volume;
   readonly #files = new Map<number | undefined, OpenFile>();
+  readonly #readBuffer = Buffer.allocUnsafeSlow(MAX_DATA_BYTES);
 
   /** Throws unless the configured path is a directory. */
   constructor(config: ServerConfig) {
@@ -62,7 +63,7 @@ export class FileSystem {
     this.rootIdentity = this.#volume.rootIdentity;
   }
 
-  /** Returns the parts of the reply. */
+  /** Returns the parts of the reply, which are valid until the next call. */
   answer(request: Request, context: Context): [header: Buffer, ...body: Buffer[]] {
     try {
       const handler = this.#handlers[request.opcode];
@@ -288,8 +289,9 @@ export class FileSystem {
     [OP.create]: (request, context) => this.#create(request, context),
     [OP.open]: ({ body }, context) => [entryOf(this.#open(context, body.readUInt32LE(0)).fd)],
     [OP.read]: ({ body }, context) => {
-      const data = Buffer.allocUnsafe(Math.min(body.readUInt32LE(16), MAX_DATA_BYTES));
-      return [data.subarray(0, fs.readSync(this.#fileOf(context).fd, data, 0, data.length, offsetAt(body, 8)))];
+      const length = Math.min(body.readUInt32LE(16), MAX_DATA_BYTES);
+      const bytes = fs.readSync(this.#fileOf(context).fd, this.#readBuffer, 0, length, offsetAt(body, 8));
+      return [this.#readBuffer.subarray(0, bytes)];
     },
     [OP.write]: (request, context) => this.#write(request, context),
     [OP.fallocate]: ({ body }, context) => {

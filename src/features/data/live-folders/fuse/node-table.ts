@@ -15,8 +15,8 @@ export interface Node {
   name: string;
   /** The number of lookups of this node that the kernel has not forgotten yet. */
   lookups: number;
-  /** The size and times that the kernel was last told. */
-  stamp: string;
+  /** A checksum of the attributes that the kernel was last told. */
+  stamp: number;
   /** Until then, the file is taken to have no extended attributes. */
   plainUntil: number;
   /** The epoch in which its listing began. */
@@ -31,7 +31,7 @@ const newNode = (id: number, identity: string): Node => ({
   parent: undefined,
   name: '',
   lookups: 0,
-  stamp: '',
+  stamp: 0,
   plainUntil: 0,
 });
 const keyOf = (parent: Node | undefined, name: string, identity: string): string =>
@@ -64,6 +64,7 @@ export class NodeTable {
     this.#byIdentity.clear();
     this.#byPlace.clear();
     for (const node of this.#byId.values()) {
+      if (node === this.root) continue;
       node.identity = node.identity.slice(-1);
       this.#byPlace.set(keyOf(node.parent, node.name, node.identity), node);
     }
@@ -72,7 +73,7 @@ export class NodeTable {
   /** Counts one lookup of the file that `entry` describes. */
   see(parent: Node, name: string, entry: Buffer): Node {
     const identity = identityOf(entry);
-    const node = this.#byIdentity.get(identity) ?? this.#add(keyOf(parent, name, identity), identity);
+    const node = this.#byIdentity.get(identity) ?? this.#add(parent, name, identity);
     node.parent = parent;
     node.name = name;
     node.lookups++;
@@ -102,7 +103,8 @@ export class NodeTable {
     return node && { names: names.reverse(), identity: node.identity };
   }
 
-  #add(key: string, identity: string): Node {
+  #add(parent: Node, name: string, identity: string): Node {
+    const key = this.#byPlace.size === 0 ? '' : keyOf(parent, name, identity);
     const node = this.#byPlace.get(key) ?? newNode(++this.#lastId, identity);
     this.#byPlace.delete(key);
     node.identity = identity;

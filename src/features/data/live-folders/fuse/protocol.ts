@@ -1,4 +1,4 @@
-import type { Readable, Writable } from 'node:stream';
+import type { Writable } from 'node:stream';
 import { MAX_DATA_BYTES, MAX_MESSAGE_BYTES, OP, type Request, struct } from '#adapters/host/fuse-messages.ts';
 import { splitFrames } from '#model/framing.ts';
 
@@ -37,6 +37,8 @@ export const ENTRY = {
   attributes: 40,
   inode: 40,
   size: 48,
+  ctime: 80,
+  ctimeNs: 96,
   mode: 100,
   uid: 108,
   gid: 112,
@@ -47,16 +49,19 @@ export const HEADER_BYTES = 16;
 export const DIRENT_BYTES = ENTRY.bytes + 24;
 export const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
+/** The offset after a directory's last entry, which saves the request for an empty rest. */
+export const END_OFFSET = 2n ** 63n - 1n;
+
 /** The error of a request that was not carried out, and may be sent to the next server. */
 export const ERESTART = 85;
 
 /** The inode, the time of birth and, as the last character, the type. */
 export const identityOf = (entry: Buffer): string =>
-  String.fromCharCode(
-    ...entry.subarray(ENTRY.inode, ENTRY.inode + 8),
-    ...entry.subarray(ENTRY.birth, ENTRY.birth + 8),
-    entry.readUInt32LE(ENTRY.mode) >> 12,
-  );
+  [
+    entry.toString('latin1', ENTRY.inode, ENTRY.inode + 8),
+    entry.toString('latin1', ENTRY.birth, ENTRY.birth + 8),
+    String.fromCharCode(entry.readUInt32LE(ENTRY.mode) >> 12),
+  ].join('');
 
 export const namesAt = (body: Buffer, at: number): string[] => body.toString('latin1', at).split('\0');
 
@@ -119,6 +124,30 @@ export async function* messagesOf(source: AsyncIterable<Uint8Array>): AsyncGener
     yield Buffer.from(body.buffer, body.byteOffset, body.length);
 }
 
+/**
+ * Returns a function that takes a stream's bytes. A message is valid only during `onMessage`, because a new buffer for each would
+ * cost more than the transfer. Throws a RangeError for a message that is too long.
+ */
+export function messageReader(onMessage: (message: Buffer) => void): (bytes: Uint8Array) => void {
+  const header = Buffer.alloc(4);
+  const body = Buffer.allocUnsafeSlow(MAX_MESSAGE_BYTES);
+  let isInBody = false;
+  let filled = 0;
+  return (bytes) => {
+    for (let at = 0; at < bytes.length;) {
+      const length = isInBody ? header.readUInt32BE() : header.length;
+      const part = bytes.subarray(at, at + length - filled);
+      (isInBody ? body : header).set(part, filled);
+      at += part.length;
+      filled += part.length;
+      if (filled < length) return;
+      filled = 0;
+      isInBody = !isInBody;
+      if (!isInBody) onMessage(body.subarray(0, length));
+    }
+  };
+}
+
 /** Writes one frame without copying its parts. */
 export function sendMessage(to: Writable, ...parts: readonly Uint8Array[]): void {
   const header = Buffer.allocUnsafe(4);
@@ -135,30 +164,6 @@ export const sendRequest = (to: Writable, message: Buffer, context: Context): vo
 export function splitRequest(frame: Buffer): { readonly message: Buffer; readonly context: Context } {
   const length = frame.readUInt32LE(0);
   return { message: frame.subarray(0, length), context: JSON.parse(frame.toString('utf8', length)) };
-}
-
-/** Returns the first frame as JSON, and leaves the rest unread. Undefined if the socket closes first. */
-export function readJson<T>(socket: Readable): Promise<T | undefined> {
-  return new Promise((resolve) => {
-    let length: number | undefined;
-    const finish = (value?: T): void => {
-      socket.off('readable', read).off('close', close);
-      resolve(value);
-    };
-    const close = (): void => finish();
-    const read = (): void => {
-      try {
-        length ??= socket.read(4)?.readUInt32BE();
-        const body: Buffer | null = length === undefined ? null : socket.read(length);
-        if (body !== null) finish(JSON.parse(body.toString()));
-      } catch {
-        socket.destroy();
-      }
-    };
-    if (socket.destroyed) return close();
-    socket.on('readable', read).on('close', close);
-    read();
-  });
 }
 
 export const sendJson = (to: Writable, value: object): void => sendMessage(to, Buffer.from(JSON.stringify(value)));

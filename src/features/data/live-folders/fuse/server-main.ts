@@ -1,7 +1,6 @@
-import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { PskServer } from '#services/fast/psk.ts';
-import type { FromServer, ToServer } from '../model.ts';
+import type { FromServer, ToServer } from './control.ts';
 import { FileSystem } from './file-system.ts';
 import * as fuse from './protocol.ts';
 
@@ -71,7 +70,7 @@ class Session {
       if (kind === 'change' && errno === 0 && !context.isAnswered && !(await this.#askPermit(kind))) return;
       fuse.sendMessage(socket, ...reply);
       if (errno === fuse.ERESTART) return;
-      if (socket.writableLength > fuse.READAHEAD_BYTES) await once(socket, 'drain');
+      if (socket.writableLength > 0) await new Promise((resolve) => socket.write('', resolve));
     }
   }
 

@@ -3,7 +3,7 @@ import { constants as os } from 'node:os';
 import { type Call, keepErrno } from '#storage/snapshots/errno.ts';
 import { bindLibc } from '#storage/snapshots/libc-symbols.ts';
 import { failure } from './nodes.ts';
-import { DIRENT_BYTES, ENTRY, MAX_DATA_BYTES, padded } from './protocol.ts';
+import { DIRENT_BYTES, END_OFFSET, ENTRY, MAX_DATA_BYTES, padded } from './protocol.ts';
 
 // The Linux calls of the file server that Node lacks. A descriptor may have been opened with O_PATH.
 
@@ -115,22 +115,24 @@ export const entryOf = (fd: number, name = ''): Buffer => noteXattrs(fd, name, s
  * with another server. A name that is gone has an entry of zeros.
  */
 export function listEntries(fd: number, offset: bigint, maxBytes: number): Buffer {
-  const listed = Buffer.allocUnsafe(Math.max(1024, maxBytes >> 2));
-  const out = Buffer.alloc(maxBytes);
+  const entries: Buffer[] = [];
+  let room = maxBytes;
   lseek(fd, offset, 0);
-  const end = getdents(fd, listed, listed.length);
-  let filled = 0;
-  for (let at = 0; at < end; at += listed.readUInt16LE(at + 16)) {
-    const name = listed.toString('latin1', at + 19, listed.indexOf(0, at + 19));
-    if (filled + DIRENT_BYTES + padded(name.length) > maxBytes) break;
-    const entry = out.subarray(filled);
-    if (name !== '.' && name !== '..' && fillEntry(fd, name, entry) === 0) noteXattrs(fd, name, entry);
-    listed.copy(entry, ENTRY.bytes, at, at + 16);
-    entry.writeUInt32LE(name.length, ENTRY.bytes + 16);
-    // Every entry gets a type. Otherwise Node's `opendir` calls lstat synchronously, and an agent listing the folder deadlocks.
-    entry.writeUInt32LE(entry.readUInt32LE(ENTRY.mode) >> 12 || listed[at + 18] || DT_DIR, ENTRY.bytes + 20);
-    entry.write(name, DIRENT_BYTES, 'latin1');
-    filled += DIRENT_BYTES + padded(name.length);
-  }
-  return out.subarray(0, filled);
+  const listed = Buffer.allocUnsafe(Math.max(1024, maxBytes >> 2));
+  for (let end = getdents(fd, listed, listed.length); end > 0; end = getdents(fd, listed, listed.length))
+    for (let at = 0; at < end; at += listed.readUInt16LE(at + 16)) {
+      const name = listed.toString('latin1', at + 19, listed.indexOf(0, at + 19));
+      const entry = Buffer.allocUnsafe(DIRENT_BYTES + padded(name.length)).fill(0);
+      room -= entry.length;
+      if (room < 0) return Buffer.concat(entries);
+      if (name !== '.' && name !== '..' && fillEntry(fd, name, entry) === 0) noteXattrs(fd, name, entry);
+      listed.copy(entry, ENTRY.bytes, at, at + 16);
+      entry.writeUInt32LE(name.length, ENTRY.bytes + 16);
+      // Every entry gets a type. Otherwise Node's `opendir` calls lstat synchronously, and an agent listing the folder deadlocks.
+      entry.writeUInt32LE(entry.readUInt32LE(ENTRY.mode) >> 12 || listed[at + 18] || DT_DIR, ENTRY.bytes + 20);
+      entry.write(name, DIRENT_BYTES, 'latin1');
+      entries.push(entry);
+    }
+  entries.at(-1)?.writeBigUInt64LE(END_OFFSET, ENTRY.bytes + 8);
+  return Buffer.concat(entries);
 }

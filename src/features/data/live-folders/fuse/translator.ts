@@ -15,7 +15,7 @@ const { O_APPEND, O_DSYNC, O_TRUNC, O_WRONLY, S_IFDIR, S_IFMT } = constants;
  */
 const CACHE_MS = { listed: 1000, directory: 1000, reading: 100, file: 10 };
 /** How long the root's attributes and `statfs` are answered without connecting, so that `df` and `ls -l` of the parent wake no folder. */
-const IDLE_CACHE_MS = 300_000;
+const IDLE_CACHE_MS = { root: 300_000, statfs: 3_600_000 };
 /** A file's first bytes are written before the writer is answered, because a shell does not check `close`. */
 const SYNCHRONOUS_BYTES = 256 * 1024;
 const FOPEN_DIRECT_IO = 1;
@@ -66,10 +66,9 @@ const validity = (ms: number): [seconds: bigint, nanoseconds: number] => [
   (ms % 1000) * 1e6,
 ];
 const isDirectory = (entry: Buffer): boolean => (entry.readUInt32LE(ENTRY.mode) & S_IFMT) === S_IFDIR;
-const stampOf = (entry: Buffer): string =>
-  entry.toString('latin1', ENTRY.size, ENTRY.size + 8) +
-  entry.toString('latin1', 72, 88) +
-  entry.toString('latin1', 92, 100);
+/** Every change moves the ctime. The size covers changes within one tick of the clock. */
+const stampOf = (entry: Buffer): number =>
+  ((entry.readInt32LE(ENTRY.ctime) ^ entry.readInt32LE(ENTRY.ctimeNs)) + entry.readInt32LE(ENTRY.size)) | 0;
 
 /** The reply for a file without extended attributes, if the request asks for them. */
 function withoutXattrs({ opcode, unique, body }: Request): Buffer | undefined {
@@ -135,7 +134,8 @@ export class Translator {
   /** Returns the reply to a request that needs no server. */
   answerAlone(request: Request, isConnected: boolean): Buffer | undefined {
     const { opcode, unique, body } = request;
-    if (opcode === OP.releasedir) return reply(unique, 0);
+    if (opcode === OP.releasedir || (opcode === OP.readdirplus && body.readBigUInt64LE(8) === fuse.END_OFFSET))
+      return reply(unique, 0);
     if (!SERVED.has(opcode)) return reply(unique, ENOSYS);
     const isPlain = performance.now() < (this.#nodes.get(request.nodeId)?.plainUntil ?? 0);
     // The kernel asks for file capabilities before writes.
@@ -143,7 +143,8 @@ export class Translator {
     const plain = isPlain || isCapability ? withoutXattrs(request) : undefined;
     if (plain !== undefined) return plain;
     const known = opcode === OP.statfs ? this.#lastStatfs : this.#lastRoot;
-    const isKnown = !isConnected && performance.now() - (known?.at ?? -Infinity) < IDLE_CACHE_MS;
+    const knownMs = opcode === OP.statfs ? IDLE_CACHE_MS.statfs : IDLE_CACHE_MS.root;
+    const isKnown = !isConnected && performance.now() - (known?.at ?? -Infinity) < knownMs;
     const cached =
       isKnown && (opcode === OP.statfs || opcode === OP.getattr || !this.#rootHasXattrs)
         ? this.fallbackFor(request)
@@ -281,7 +282,7 @@ export class Translator {
         node.plainUntil = 0;
         return answer;
       case OP.statfs:
-        this.#lastStatfs = { body: entry, at: performance.now() };
+        this.#lastStatfs = { body: Buffer.from(entry), at: performance.now() };
         return answer;
       default:
         return answer;
@@ -316,7 +317,7 @@ export class Translator {
       entry.writeUInt32LE(access.gid, ENTRY.gid);
       if (isRoot) entry.writeUInt32LE(S_IFDIR | access.mode, ENTRY.mode);
     }
-    if (isRoot) this.#lastRoot = { body: entry.subarray(ENTRY.attributes), at: performance.now() };
+    if (isRoot) this.#lastRoot = { body: Buffer.from(entry.subarray(ENTRY.attributes)), at: performance.now() };
   }
 
   /** Encodes a `fuse_open_out`. The kernel drops the file's cached pages. A file that cannot be mapped, or grows at its end, gets none. */

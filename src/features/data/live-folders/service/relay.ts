@@ -10,8 +10,9 @@ import { checker } from '#model/record-schemas.ts';
 import type { TcpAddress } from '#ports/fast-route.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { messagesOf, readJson, sendJson } from '../fuse/protocol.ts';
-import { CONNECT_MS, FILES, type Folder, METHOD_SERVE, type MountAnswer, type MountQuestion, Offer } from '../model.ts';
+import type { MountAnswer, MountQuestion } from '../fuse/control.ts';
+import { messagesOf, sendJson } from '../fuse/protocol.ts';
+import { CONNECT_MS, FILES, type Folder, METHOD_SERVE, Offer } from '../model.ts';
 import { connectLocally } from './serve.ts';
 import { type Located, locateSource, type SourceDeps } from './source.ts';
 
@@ -49,11 +50,18 @@ interface Listener {
 }
 const listeners = new WeakMap<FeatureContext, Listener>();
 
+/** The mount sends nothing more until it has an answer. */
+async function readQuestion(socket: Socket): Promise<MountQuestion> {
+  for await (const message of messagesOf(socket.iterator({ destroyOnReturn: false })))
+    return JSON.parse(String(message));
+  throw new TaskOrgError('aborted', 'the mount has left');
+}
+
 function listen(ctx: FeatureContext): Listener {
   const path = join(ctx.dataDir, FILES.data);
   const relays = new Map<string, Relay>();
   const server = createServer(async (socket) => {
-    const question = await readJson<MountQuestion>(socket.on('error', () => {}));
+    const question = await readQuestion(socket.on('error', () => {})).catch(() => undefined);
     await (question && relays.get(question.directory)?.answer(question, socket));
     socket.destroy();
   });

@@ -10,7 +10,8 @@ import { checker } from '#model/record-schemas.ts';
 import type { ByteStream } from '#ports/transport.ts';
 import { handOver } from '#services/fast/hand-over.ts';
 import type { FeatureContext } from '#features/context.ts';
-import { type FromServer, type Offer, type ServerConfig, ServeRequest, type ToServer } from '../model.ts';
+import type { FromServer, ToServer } from '../fuse/control.ts';
+import { type Offer, type ServerConfig, ServeRequest } from '../model.ts';
 import { returnServer, takeServer } from './server-pool.ts';
 import { openSource, type Source, type SourceDeps } from './source.ts';
 
