@@ -91,6 +91,19 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:docker-c
       expect(await idOf('stays-app-1')).toBe(id);
     });
 
+    it('`~` stays the home of whoever ran Compose, in adopt, up and eject', async () => {
+      await write('tilde', { app: box({ volumes: ['~/notes:/notes'] }) });
+      await sh(
+        'tilde',
+        'mkdir -p owner/notes; echo old >owner/notes/a; HOME=$PWD/owner docker compose up -d; task-org adopt -y',
+      );
+      const id = await idOf('tilde-app-1');
+      await sh('tilde', "task-org up -d --wait; docker exec tilde-app-1 sh -c 'echo new >>/notes/a'");
+      expect(await idOf('tilde-app-1')).toBe(id);
+      await sh('tilde', 'task-org eject -y');
+      expect(await sh('tilde', 'cat owner/notes/a; docker exec tilde-app-1 cat /notes/a')).toBe('old\nnew\nold\nnew');
+    });
+
     it('a failed adoption gives them back to Docker', async () => {
       const command = ['sh', '-c', 'test -z "$$TASKORG_TASK" && sleep 9999'];
       await write('fails', { app: box({ container_name: 'fragile', command }), web: box() });

@@ -12,6 +12,8 @@ export const ADOPTION_VERSION = 11;
 export const MAX_ADOPTED_MOUNTS = 256;
 /** First records version in which a move takes account of each machine's space, and can copy between two machines. */
 export const REMOTE_COPY_VERSION = 13;
+/** From this version on, an adoption's choices may have `home`. */
+export const HOME_VERSION = 15;
 export const BACKUP_CHOICES = [...HISTORIES, 'off'] as const;
 
 /** First records version in which a folder that several stacks use can be replicated. */
@@ -51,6 +53,8 @@ export const AdoptionChoices = Closed({
       maxItems: MAX_ADOPTED_MOUNTS,
     }),
   ),
+  /** What `~` and `$HOME` stood for under Docker, if the project uses them. Since version 15. */
+  home: Type.Optional(Str(1024)),
   /** Of its services, unless the project's files give one. Since version 12. */
   priority: Type.Optional(Type.Integer({ minimum: -1000, maximum: 1000 })),
   /** Of one service, or else of all, unless the project's files choose. Since version 13. */

@@ -8,7 +8,7 @@ import { judgeStart } from '#features/applications/adopt/moves/judge-start.ts';
 import { type BindContext, decideFates, type FoundBind } from '#features/applications/adopt/plan/bind-fates.ts';
 import { expectData } from '#features/applications/adopt/plan/copies.ts';
 import { compareMounts } from '#features/applications/adopt/plan/find-mounts.ts';
-import { withEarlierPwd } from '#features/applications/adopt/plan/find-project.ts';
+import { withEarlierHome, withEarlierPwd } from '#features/applications/adopt/plan/find-project.ts';
 import { listMachines, maxFolderBytes } from '#features/applications/adopt/plan/space.ts';
 import { foldByKey } from '#features/applications/adopt/plan/view.ts';
 import { waitingServices } from '#features/applications/adopt/plan/waiting.ts';
@@ -284,4 +284,19 @@ describe('the value of PWD in an adopted project', () => {
     const options = { cwd: '/', files: ['/home/shop/compose.yaml'], environment, readFile };
     expect((await withEarlierPwd(options, '/home/shop', containers)).environment.PWD).toBe(pwd);
   });
+});
+
+it.each([
+  ['~/shop/data/', '/home/owner/shop/data', '/home/owner'],
+  ['$HOME', '/home/owner', '/home/owner'],
+  ['~/shop/data', '/srv/elsewhere', '/root'],
+  ['/root/data', '/home/owner/data', '/root'],
+])('an adopted project whose bind %s is mounted from %s has the home %s', async (source, Source, home) => {
+  const text = `services: {web: {image: a, volumes: ["${source}:/data/"]}}`;
+  const readFile = (path: string) => (path === '/shop/compose.yaml' ? text : undefined);
+  const containers = [
+    { service: 'web', container: { Mounts: [{ Source, Destination: '/data' }] } } as ServiceContainer,
+  ];
+  const options = { cwd: '/shop', environment: { HOME: '/root' }, readFile };
+  expect((await withEarlierHome(options, containers)).environment.HOME).toBe(home);
 });

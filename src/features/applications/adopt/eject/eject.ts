@@ -1,4 +1,6 @@
 import { stat } from 'node:fs/promises';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { ApiClient } from '#client/api-client.ts';
 import { pollUntil } from '#driver/retry.ts';
@@ -54,8 +56,8 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
   if (named !== undefined) return await ejectFolder(client, peer, named, flags);
   const tools = await loadProjectTools();
   const hint = "Docker needs the project's files: copy them here and run this in their folder, or name them with -f";
-  const loaded = withHint(hint, () => tools.loadProject(tools.localOptions(flags)));
-  const { name } = loaded;
+  const options = withHint(hint, () => tools.localOptions(flags));
+  const { name } = withHint(hint, () => tools.loadProject(options));
   const isJson = flags.format === 'json';
   const run = async (ctx?: SettleContext, interrupted = new AbortController().signal): Promise<void> => {
     const adoption = await tools.fetchAdoption(client, name);
@@ -77,13 +79,14 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       throw new TaskOrgError('refused', `the adoption of ${name} is not complete, so Docker has its data`, {
         hint: 'task-org adopt',
       });
+    const loaded = tools.loadProject(tools.withAdoptedHome(options, adoption?.choices));
     printWarnings([...loaded.diagnostics.warnings]);
     const taken = await findTakenDirectories(loaded, adoption?.choices);
     const project = await tools.withStoredVolumes(client, tools.withChoices(loaded, adoption?.choices));
     const compose = {
       command: [...(await findCompose()), ...composeFlags(flags)],
       cwd: process.cwd(),
-      env: { ...process.env } as Record<string, string>,
+      env: composeEnvironment(adoption?.choices?.home),
     };
     const linked = adoption?.choices?.folderLinks?.map(({ folder }) => folder) ?? [];
     const old = await findOldContainers(project, peer.id);
@@ -226,6 +229,12 @@ async function habitWarnings(client: ApiClient, project: Project): Promise<strin
       .filter((line) => line.text.includes('task-org') && isOwn(line))
       .map(({ file, number, text }) => `${file}:${number} must use docker again: ${text}`),
   ];
+}
+
+/** Docker's settings and plugins must stay those of root, since the owner of `home` could replace them. */
+function composeEnvironment(home: string | undefined): Record<string, string> {
+  const own = { ...process.env } as Record<string, string>;
+  return home === undefined ? own : { DOCKER_CONFIG: join(homedir(), '.docker'), ...own, HOME: home };
 }
 
 const composeFlags = ({ file, projectName, profile, envFile }: EjectFlags): string[] => [

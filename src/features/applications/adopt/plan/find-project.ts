@@ -23,6 +23,8 @@ export interface FoundProject {
 
 type Files = Pick<AdoptFlags, 'file' | 'envFile'>;
 
+const UNKNOWN_HOME = '/nonexistent/home';
+
 const labelOf = (info: Docker.ContainerInfo | undefined, key: string): string =>
   info?.Labels[`${COMPOSE}project.${key}`] ?? '';
 const asName = (text: string): string =>
@@ -119,11 +121,20 @@ async function withFiles(name: string, own: readonly Docker.ContainerInfo[], fil
     listed('config_files'),
     files.envFile.length > 0 ? files.envFile : listed('environment_file'),
   ];
-  if (files.file.length > 0) return { name, containers, options: localOptions({ ...files, projectName: name }) };
+  if (files.file.length > 0)
+    return {
+      name,
+      containers,
+      options: await withEarlierHome(localOptions({ ...files, projectName: name }), containers),
+    };
   if (file.length === 0 || !file.every((path) => existsSync(path)))
     return await withGeneratedFile(name, containers, files);
   const options = localOptions({ file, envFile, projectName: name, projectDirectory: directory });
-  return { name, containers, options: await withEarlierPwd(options, directory, containers) };
+  return {
+    name,
+    containers,
+    options: await withEarlierHome(await withEarlierPwd(options, directory, containers), containers),
+  };
 }
 
 /**
@@ -143,6 +154,27 @@ export async function withEarlierPwd(
       .filter(({ type, source = '' }) => type === 'bind' && mounted.has(resolve(source))).length;
   const inFolder = { ...options, environment: { ...options.environment, PWD: directory } };
   return agreement(options) > agreement(inFolder) ? options : inFolder;
+}
+
+/** `~` was the home directory of whoever ran Compose, while `adopt` runs as root. The containers' binds tell which one that was. */
+export async function withEarlierHome(
+  options: LoadOptions,
+  containers: readonly ServiceContainer[],
+): Promise<LoadOptions> {
+  const { loadProject, unlessInvalid } = await loadProjectTools();
+  const withHome = (HOME: string): LoadOptions => ({ ...options, environment: { ...options.environment, HOME } });
+  const project = unlessInvalid(() => loadProject(withHome(UNKNOWN_HOME)));
+  const homes = new Set<string>();
+  for (const { service, container } of containers)
+    for (const { source = '', target } of project?.allServices.get(service)?.volumes ?? []) {
+      const mount = container.Mounts.find(({ Destination }) => Destination === resolve('/', target));
+      if (mount === undefined || !isWithin(source, UNKNOWN_HOME)) continue;
+      const mounted = resolve(mount.Source);
+      const below = resolve(source).slice(UNKNOWN_HOME.length);
+      if (mounted.endsWith(below)) homes.add(mounted.slice(0, mounted.length - below.length) || '/');
+    }
+  const [home, ...others] = homes;
+  return home === undefined || others.length > 0 ? options : withHome(home);
 }
 
 /** A file from an earlier attempt is used as it is, since the user may have corrected it. */

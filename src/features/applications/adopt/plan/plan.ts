@@ -6,6 +6,7 @@ import { liveMounts } from '#adapters/host/mounts.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import {
   type AdoptionChoices,
+  HOME_VERSION,
   MAX_ADOPTED_MOUNTS,
   REMOTE_COPY_VERSION,
   SHARED_FOLDERS_VERSION,
@@ -161,10 +162,13 @@ export async function planAdoption(
   const given = (name?: string) => flags.priority?.findLast((one) => one.project === name)?.priority;
   const priority = given(found.name) ?? given() ?? adoption?.choices?.priority;
   const bindings = version >= PORT_BINDINGS_VERSION ? bindingsOf(containers, adoption?.choices) : [];
+  const usesHome = version >= HOME_VERSION && project.diagnostics.usedVariables.has('HOME');
+  const home = usesHome ? found.options.environment.HOME : undefined;
   const choices = {
     ...choicesOf(project, fates, volumes, machines[0].canReplicate),
     ...(shared.length > 0 && { folderLinks: shared.map(({ link }) => link) }),
     ...(bindings.length > 0 && { bindings }),
+    ...(home && { home }),
     ...(priority && { priority }),
     ...(backups.length > 0 && { backups }),
   };

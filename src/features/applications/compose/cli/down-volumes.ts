@@ -11,7 +11,7 @@ import {
 } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { NamedData } from '../service/lifecycle-schemas.ts';
-import { withChoices } from '../translate/adoption.ts';
+import { withAdoptedHome, withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { fetchIdentity, withStoredVolumes } from './identity.ts';
@@ -37,7 +37,8 @@ export async function namedData(
     const loaded = unlessInvalid(() => loadProject({ ...options, profiles }));
     if (loaded === undefined) continue;
     const adoption = await fetchAdoption(client, loaded.name);
-    const project = await withStoredVolumes(client, withChoices(loaded, adoption?.choices));
+    const atHome = loadProject({ ...withAdoptedHome(options, adoption?.choices), profiles });
+    const project = await withStoredVolumes(client, withChoices(atHome, adoption?.choices));
     const isUnderDocker = adoption !== undefined && adoption.phase !== 'adopted';
     const isChosen = (service: string): boolean =>
       chosen?.includes(service) ?? (isUnderDocker || enabled.services.has(service));

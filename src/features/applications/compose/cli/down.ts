@@ -9,7 +9,7 @@ import { locate, removeProjectFiles } from '#features/data/project-volumes/clien
 import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { NamedData, StackRemoval } from '../service/lifecycle-schemas.ts';
-import { withChoices } from '../translate/adoption.ts';
+import { withAdoptedHome, withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
@@ -99,7 +99,7 @@ async function noteOutdatedCopies(client: ApiClient, options: LoadOptions, live:
   const loaded = unlessInvalid(() => loadProject(options));
   if (loaded === undefined) return;
   const adoption = await fetchAdoption(client, loaded.name);
-  const chosen = withChoices(loaded, adoption?.choices);
+  const chosen = withChoices(loadProject(withAdoptedHome(options, adoption?.choices)), adoption?.choices);
   const project = await withStoredVolumes(client, chosen);
   const holdings = unlessInvalid(() => planMounts(project, serviceMounts(project)).holdings) ?? [];
   const places: string[] = [];

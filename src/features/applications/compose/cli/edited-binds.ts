@@ -11,7 +11,7 @@ import {
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackDetail } from '../schemas.ts';
 import type { Binds } from '../service/lifecycle-schemas.ts';
-import { withChoices } from '../translate/adoption.ts';
+import { withAdoptedHome, withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { fetchIdentity } from './identity.ts';
@@ -76,8 +76,10 @@ async function readBinds(
   source: string,
   deployed: Binds,
 ): Promise<PreparedMounts> {
-  const loaded = unlessInvalid(() => loadProject({ ...options, profiles: ['*'] })) ?? loadProject(options);
-  const project = withChoices(loaded, (await fetchAdoption(client, loaded.name))?.choices);
+  const choices = (await fetchAdoption(client, findProjectName(options)))?.choices;
+  const atHome = withAdoptedHome(options, choices);
+  const loaded = unlessInvalid(() => loadProject({ ...atHome, profiles: ['*'] })) ?? loadProject(atHome);
+  const project = withChoices(loaded, choices);
   // Another directory may hold another version of the files, or another project of the same name.
   if (project.files[0] !== source.split(',')[0])
     throw new TaskOrgError('refused', `the project was deployed from ${source}; run this there, or deploy with up`);

@@ -1,7 +1,7 @@
 export { findProjectName, loadProject, servicesToUpdate } from '../loader/load-project.ts';
 export { joinDockerNetworks } from '../translate/docker-networks.ts';
 export { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';
-export { keepLiveBinds, withChoices } from '../translate/adoption.ts';
+export { keepLiveBinds, withAdoptedHome, withChoices } from '../translate/adoption.ts';
 export { serviceMounts, translateProject } from '../translate/stack.ts';
 export { taskNameOf } from '../translate/names.ts';
 export { sortMounts } from '../translate/mounts.ts';

@@ -17,7 +17,7 @@ import { type LoadOptions, loadProject, type Project } from '../loader/load-proj
 import type { StackNetwork } from '../model.ts';
 import type { DeployRequest } from '../schemas.ts';
 import { planStoredMounts, storedBytes } from '../stored-project.ts';
-import { withChoices } from '../translate/adoption.ts';
+import { withAdoptedHome, withChoices } from '../translate/adoption.ts';
 import { type ClusterNetwork, resolveExternalNetworks } from '../translate/docker-networks.ts';
 import { remainingTasks } from '../translate/groups.ts';
 import { networksToSettle, settleNetwork } from '../translate/network-kinds.ts';
@@ -85,13 +85,16 @@ const REQUEST_RESERVE_BYTES = 32 * 1024;
  */
 export async function prepare(
   client: ApiClient,
-  options: LoadOptions,
+  given: LoadOptions,
   named: readonly string[],
   flags: UpFlags,
   adjust?: (project: Project) => void,
   adopting?: AdoptionChoices,
 ) {
-  const withDependencies = loadProject({ ...options, services: named });
+  const asGiven = loadProject({ ...given, services: named });
+  const adoption = adopting ? undefined : await fetchAdoption(client, asGiven.name);
+  const options = withAdoptedHome(given, adoption?.choices);
+  const withDependencies = options === given ? asGiven : loadProject({ ...options, services: named });
   const loaded =
     named.length === 0
       ? withDependencies
@@ -105,7 +108,6 @@ export async function prepare(
       `--exit-code-from: ${flags.exitCodeFrom} is not among the services to start`,
     );
   applyUpFlags(loaded, flags);
-  const adoption = adopting ? undefined : await fetchAdoption(client, loaded.name);
   const chosen = withChoices(loaded, adopting ?? adoption?.choices);
   adjust?.(loaded);
   const { stored, kept } = options;

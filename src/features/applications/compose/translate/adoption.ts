@@ -3,8 +3,15 @@ import type { AdoptionChoices } from '#core/state/adoptions.ts';
 import { isWithin } from '#model/host-access.ts';
 import { isRecord } from '#model/schema-check.ts';
 import { asksForBackup } from '#model/task-document-backup.ts';
-import type { Project } from '../loader/load-project.ts';
+import type { LoadOptions, Project } from '../loader/load-project.ts';
 import { declaredKind } from '../loader/mount-kinds.ts';
+
+/** An adopted project keeps its paths whoever runs the command, also under `sudo`. Returns `options` itself if nothing changes. */
+export function withAdoptedHome(options: LoadOptions, choices: AdoptionChoices | undefined): LoadOptions {
+  const HOME = choices?.home;
+  if (HOME === undefined || HOME === options.environment.HOME) return options;
+  return { ...options, environment: { ...options.environment, HOME } };
+}
 
 /** Applies the choices of `adopt` to the model in place. It is idempotent, and the project's own settings win. */
 export function withChoices(project: Project, choices: AdoptionChoices | undefined): Project {
