@@ -195,8 +195,8 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
       await fleet.restart(node);
       await fleet.untilAlive(HOSTS.length);
       await expectRows();
-      await expectFolder(`upgraded-${node}`);
     }
+    await expectFolder('upgraded');
     await eventually(async () => expect(await version()).toBe(RECORDS_VERSION));
     for (const host of HOSTS) expect(await keysAt(host)).toEqual(dataKeys);
     expect(await rows(NOTES_PORT)).toEqual(['under-docker', 'before-rotation', 'after-rotation']);

@@ -63,7 +63,8 @@ describe.skipIf(lacks('live-folders'))('the live folder of a bind', () => {
     async function sh(script: string, options = {}): Promise<string> {
       const T = await fs.mkdtemp(join(cluster.dir, 'plain-'));
       const env = { PATH: process.env.PATH, HOME: T, T, V: join(volumes.get(task) ?? '', 'main') };
-      return (await run('bash', ['-euo', 'pipefail', '-c', script], { cwd: folder(), env, ...options })).stdout;
+      return (await run('bash', ['--norc', '-euo', 'pipefail', '-c', script], { cwd: folder(), env, ...options }))
+        .stdout;
     }
     const TREE = `mkdir -p $T/tree/sub; cd $T/tree; seq 900000 >large; ln large sub/hard; ln -s ../large sub/soft; mkfifo pipe
       for i in $(seq 300); do echo $i >sub/$i; done; chown -h 33:34 sub/1 sub/soft; chmod 4750 sub/2; chmod 2775 sub

@@ -9,6 +9,7 @@ import { liveMounts } from '#adapters/host/mounts.ts';
 import { argumentsOf, listProcesses } from '#adapters/process/proc-fs.ts';
 import { until } from '#chaos/scenario/until.ts';
 import type { FolderView } from '#features/data/live-folders/model.ts';
+import { hasErrno } from '#model/errors.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { PATIENT } from '#test/fixtures/environment.ts';
 import { liveBindsStory } from '#test/fixtures/live-binds-story.ts';
@@ -111,12 +112,14 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     }
   });
 
-  test('gives errors while the task is stopped, and comes back after a restart of the agent', async () => {
+  test('is read-only while a task without replication is stopped, and comes back after a restart of the agent', async () => {
     await ok('stop', 'app');
-    await untilConnected(false);
-    await expect(fs.writeFile(join(inbox, 'lost'), 'x')).rejects.toThrow('ENOTCONN');
-    await expect(fs.readdir(inbox)).rejects.toThrow('ENOTCONN');
+    await until('it refuses writes', WAIT_MS, () =>
+      fs.appendFile(join(inbox, 'both'), '').catch((error: unknown) => hasErrno(error, 'EROFS')),
+    );
+    expect(await fs.readFile(join(inbox, 'both'), 'utf8')).toBe('theirs\n');
     await ok('start', 'app');
+    await cluster.untilRunning(1, 'app');
     await untilConnected(true);
     const handle = await fs.open(inbox);
     try {

@@ -98,6 +98,7 @@ export interface ToolResult {
 
 export interface MountConfig {
   readonly folders: readonly Folder[];
+  readonly agentPid?: number;
 }
 export interface MountStatus {
   readonly id: number;

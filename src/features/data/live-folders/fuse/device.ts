@@ -11,7 +11,7 @@ import * as fuse from './protocol.ts';
 import { type Outgoing, Translator } from './translator.ts';
 
 const { OP } = fuse;
-const { EINTR, EIO, ENOTCONN } = os.errno;
+const { EDEADLK, EINTR, EIO, ENOTCONN } = os.errno;
 /** A connection is closed once requests have waited this long without any reply. */
 const STALL_MS = 60_000;
 /** A connection without open files is closed after this time without requests. */
@@ -24,6 +24,12 @@ const MAX_ATTEMPTS = 3;
 const MAX_PIPELINED_BYTES = 8 * fuse.MAX_DATA_BYTES;
 /** SIGHUP, SIGINT, SIGQUIT, SIGKILL and SIGTERM. */
 const ENDING_SIGNALS = 0x4107;
+
+export interface Agent {
+  /** Its socket. */
+  readonly path: string;
+  pid: number | undefined;
+}
 
 interface Call {
   readonly request: fuse.Request;
@@ -58,7 +64,7 @@ function isAskedToEnd(thread: number): boolean | undefined {
 export class Device {
   readonly folder: Folder;
   isClosed = false;
-  readonly #agentPath: string;
+  readonly #agent: Agent;
   readonly #onConnecting: () => void;
   readonly #channel: FuseChannel;
   readonly #translator: Translator;
@@ -72,9 +78,9 @@ export class Device {
   #hasReadahead = false;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(folder: Folder, agentPath: string, onConnecting: () => void) {
+  constructor(folder: Folder, agent: Agent, onConnecting: () => void) {
     this.folder = folder;
-    this.#agentPath = agentPath;
+    this.#agent = agent;
     this.#onConnecting = onConnecting;
     this.#translator = new Translator(folder, (message) => this.#channel.send(message));
     this.#channel = new FuseChannel({
@@ -145,7 +151,7 @@ export class Device {
   async #announce(call: Call): Promise<void> {
     const deletion = Buffer.from(fuse.namesOf(call.request)[0] ?? '', 'latin1').toString();
     call.deletion = 'announcing';
-    await announceDeletion(this.#agentPath, { directory: this.folder.directory, deletion });
+    await announceDeletion(this.#agent.path, { directory: this.folder.directory, deletion });
     call.deletion = undefined;
     if (!call.isAnswered) this.#dispatch(call);
   }
@@ -191,7 +197,7 @@ export class Device {
     this.#attempt = new AbortController();
     this.#activeAt = performance.now();
     this.#onConnecting();
-    connectToServer(this.#agentPath, this.folder.directory, this.#attempt.signal, {
+    connectToServer(this.#agent.path, this.folder.directory, this.#attempt.signal, {
       onWaiting: () => {
         this.#isTaskAway = true;
         this.#dispatchAll();
@@ -250,10 +256,12 @@ export class Device {
     const { request, isInterrupted } = call;
     const isEnding =
       (isInterrupted || request.opcode === OP.flush) && (isAskedToEnd(threadOf(call.message)) ?? isInterrupted);
-    const fallback = now - call.since > FALLBACK_MS ? this.#translator.fallbackFor(request) : undefined;
-    if (!isEnding && fallback === undefined) return;
+    // An agent that makes a blocking call cannot connect the folder or permit the request.
+    const isAgent = threadOf(call.message) === this.#agent.pid;
+    const fallback = isAgent || now - call.since > FALLBACK_MS ? this.#translator.fallbackFor(request) : undefined;
+    if (!isEnding && !isAgent && fallback === undefined) return;
     this.#translator.onAbandoned(request);
-    this.#answer(call, fallback ?? fuse.reply(request.unique, EINTR));
+    this.#answer(call, fallback ?? fuse.reply(request.unique, isAgent ? EDEADLK : EINTR));
     if (call.sent === undefined) this.#calls.delete(request.unique);
   }
 

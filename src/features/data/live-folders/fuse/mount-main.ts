@@ -1,18 +1,19 @@
 import { dirname, join } from 'node:path';
 import { AgentConnection, type Envelope } from '#services/helper-process.ts';
 import { FILES, type MountConfig, type MountStatus } from '../model.ts';
-import { Device } from './device.ts';
+import { type Agent, Device } from './device.ts';
 
 // The mount process's program: `folder-mounts.js SOCKET RELEASE`. See ../README.md.
 
 const CHECK_MS = 1000;
 const SPARED = { connections: 2, idleMs: 100 };
-const agentPath = join(dirname(process.argv[2] ?? ''), FILES.data);
+const ownAgent: Agent = { path: join(dirname(process.argv[2] ?? ''), FILES.data), pid: undefined };
 const devices = new Map<string, Device>();
 
-async function apply({ id, version, folders }: MountConfig & Envelope): Promise<void> {
+async function apply({ id, version, folders, agentPid }: MountConfig & Envelope): Promise<void> {
   // After an upgrade this process exits. The agent starts the program of its own release, which mounts the folders again.
   if (version !== process.argv[3]) process.exit(0);
+  ownAgent.pid = agentPid;
   const errors: Record<string, string> = {};
   const wanted = new Map(folders.map((folder) => [folder.directory, folder]));
   for (const [directory, device] of devices) {
@@ -24,7 +25,7 @@ async function apply({ id, version, folders }: MountConfig & Envelope): Promise<
   }
   for (const folder of folders.filter(({ directory }) => !devices.has(directory)))
     try {
-      devices.set(folder.directory, new Device(folder, agentPath, restOthers));
+      devices.set(folder.directory, new Device(folder, ownAgent, restOthers));
     } catch (error) {
       errors[folder.directory] = (error as Error).message;
     }

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { opendir } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { taskNamed } from '#core/state/task-named.ts';
 import { type ChunkId, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
@@ -179,8 +179,13 @@ export class DeletionGuard {
   async #isMostGone(deleted: number): Promise<boolean> {
     if (deleted < MOST.minDeleted) return false;
     let left = 0;
-    for await (const _ of await opendir(this.#folder.directory, { recursive: true }))
-      if (++left * MOST.factor >= deleted) return false;
+    // A recursive opendir reads subdirectories synchronously, while the folder needs this agent in order to answer.
+    const directories = [this.#folder.directory];
+    for (const directory of directories)
+      for await (const entry of await opendir(directory)) {
+        if (++left * MOST.factor >= deleted) return false;
+        if (entry.isDirectory()) directories.push(join(directory, entry.name));
+      }
     return true;
   }
 }

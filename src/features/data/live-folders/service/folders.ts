@@ -335,7 +335,7 @@ export class Folders {
     this.#configuring ??= setImmediate().then(() => {
       this.#configuring = undefined;
       this.#link ??= linkToMountProcess(this.#ctx.dataDir, this.#ctx.log);
-      this.#link.send({ folders: this.#folders().filter(isMount) });
+      this.#link.send({ folders: this.#folders().filter(isMount), agentPid: process.pid });
       return this.#link.applied();
     });
     return this.#configuring;
