@@ -74,7 +74,8 @@ export class SyncProcess {
       for (const user of users) user.onExit();
     };
     child.on('message', (message) => calls.receive(message as Message));
-    child.on('error', onExit).on('disconnect', onExit);
+    child.on('error', onExit).on('disconnect', onExit).unref();
+    child.channel?.unref();
     return { child, calls };
   }
 }

@@ -69,7 +69,7 @@ export class SyncedFolders {
   start(folder: Folder): void {
     const { api, sources } = this.#deps;
     const status = { problem: 'connecting', conflicts: [] };
-    this.#entries.set(folder.directory, { folder, guard: new DeletionGuard(api, folder, sources), status });
+    this.#entries.set(folder.directory, { folder, guard: new DeletionGuard(api, folder, sources), status, problemSince: api.clock.mono() });
     this.#unsubscribe ??= api.notices.subscribe((notice) => this.#onNotice(notice));
     if (this.#child === undefined) this.#attach();
     else this.#startInChild(folder);
@@ -278,7 +278,9 @@ export class SyncedFolders {
     const session: Session = await this.#links.open(located.node, located.request, {
       onChange: () => this.#wake(entry),
       onEnd: () => {
-        if (entry.open?.located === located) this.#release(entry);
+        // A failure to open is retried with pauses.
+        if (entry.open?.located !== located) return;
+        this.#release(entry);
         this.#wake(entry);
       },
     });
