@@ -69,7 +69,12 @@ export class SyncedFolders {
   start(folder: Folder): void {
     const { api, sources } = this.#deps;
     const status = { problem: 'connecting', conflicts: [] };
-    this.#entries.set(folder.directory, { folder, guard: new DeletionGuard(api, folder, sources), status, problemSince: api.clock.mono() });
+    this.#entries.set(folder.directory, {
+      folder,
+      guard: new DeletionGuard(api, folder, sources),
+      status,
+      problemSince: api.clock.mono(),
+    });
     this.#unsubscribe ??= api.notices.subscribe((notice) => this.#onNotice(notice));
     if (this.#child === undefined) this.#attach();
     else this.#startInChild(folder);

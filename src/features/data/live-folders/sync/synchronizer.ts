@@ -146,7 +146,8 @@ export class Synchronizer {
 
   async #withVolume(isFlush: boolean, fill: boolean): Promise<Outcome> {
     const session = await this.#world.connect();
-    if (session === 'gone') return await this.#agreement.forget().then(() => ({ problem: 'the cluster no longer has its volume' }));
+    if (session === 'gone')
+      return await this.#agreement.forget().then(() => ({ problem: 'the cluster no longer has its volume' }));
     if (this.#volume?.id !== session.id)
       this.#volume = { id: session.id, mirror: new Mirror('volume', this.#world.volume), keptAt: new Map() };
     const { mirror, keptAt } = this.#volume;
