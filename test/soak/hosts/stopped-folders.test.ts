@@ -24,22 +24,26 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
     until(`status matches ${pattern}`, WAIT_MS, async () => pattern.exec(await app.status(1)) ?? undefined, 1000);
   const backupsOf = async (task: string): Promise<string[]> =>
     (await sh('.', `task-org backup ls -q ${task}`)).split('\n');
-  const UP = 'task-org up -d --wait >/dev/null 2>&1';
+  const UP = 'said=$(task-org up -d --wait 2>&1) || { echo "$said"; false; }';
+
+  function writeComposeFile(names: readonly string[], fields: object = {}): string {
+    const deploy = { placement: { constraints: ['node.name!=node1'] } };
+    const service = { image: BUSYBOX_IMAGE, command: 'sleep 9999', stop_signal: 'SIGKILL', volumes: ['data:/data'] };
+    const services = Object.fromEntries(names.map((name) => [name, { ...service, deploy, ...fields }]));
+    return `echo '${JSON.stringify({ services, volumes: { data: {} } })}' >compose.yaml`;
+  }
 
   /** Deploys a project whose volume is the live folder `directory`. */
-  async function deploy(project: string, directory: string, fields: object = {}): Promise<void> {
-    const deployment = { placement: { constraints: ['node.name!=node1'] } };
-    const service = { image: BUSYBOX_IMAGE, command: 'sleep 9999', stop_signal: 'SIGKILL', volumes: ['data:/data'] };
-    const file = { services: { app: { ...service, deploy: deployment, ...fields } }, volumes: { data: {} } };
-    await sh(
+  const deploy = (project: string, directory: string, fields?: object): Promise<string> =>
+    sh(
       project,
-      `cat >compose.yaml <<'END'\n${JSON.stringify(file)}\nEND
-      ${UP}; task-org allow --stack ${project} $(realpath -m ${directory}); task-org volume mount ${project}-app:/data ${directory}`,
+      `${writeComposeFile(['app'], fields)}; ${UP}
+      task-org allow --stack ${project} $(realpath -m ${directory}); task-org volume mount ${project}-app:/data ${directory}`,
     );
-  }
 
   beforeAll(async () => {
     await lab.up();
+    cluster.fleet.hasDefaults = true;
     await Promise.all([...[1, 2, 3].map((host) => lab.loadImage(host, busyboxImage())), cluster.form()]);
   }, 300_000);
   afterAll(async () => {
@@ -48,7 +52,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
   });
 
   describe('shop', () => {
-    beforeAll(() => deploy('shop', 'data'), 120_000);
+    beforeAll(async () => void (await deploy('shop', 'data')), 120_000);
 
     it('is archived while its service is stopped, which costs no backup and does not delay the start', async () => {
       await sh('shop', 'echo one >data/a; task-org compose stop');
@@ -76,7 +80,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
     });
 
     it('keeps an edit of a stack that is down, although the machine that took it loses power', async () => {
-      const { node }: TaskView = JSON.parse(await sh('.', 'task-org inspect shop-app --json'));
+      const [{ node }]: [TaskView] = JSON.parse(await sh('.', 'task-org inspect shop-app 2>/dev/null'));
       const host = node === 'node2' ? 2 : 3;
       await sh('shop', 'task-org down; echo four >data/a');
       await lab.kill(host);
@@ -84,6 +88,13 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
       expect(await sh('shop', 'task-org volume cp shop-app:/data/a fourth >/dev/null 2>&1; cat fourth')).toBe('four');
       expect(await sh('shop', `${UP}; task-org exec app cat /data/a`)).toBe('four');
       await cluster.restore(host);
+    });
+
+    it('takes its edits along when the volume moves to a group, and is found there while the stack is down', async () => {
+      await sh('shop', `task-org compose stop; ${writeComposeFile(['app', 'worker'])}; echo five >data/e`);
+      expect(await sh('shop', `${UP}; task-org exec worker cat /data/e; cat data/e`)).toBe('five\nfive');
+      await sh('shop', 'task-org compose stop; echo six >data/e; task-org down; echo seven >>data/e');
+      expect(await sh('shop', `${UP}; task-org exec worker cat /data/e`)).toBe('six\nseven');
     });
 
     it("comes back with the command that status names after down and an rm -r of the project's folder", async () => {
@@ -95,7 +106,8 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
 
     it('says so once its data is deleted', async () => {
       await sh('.', 'task-org allow --stack shop $PWD/other; task-org volume mount shop-app:/data other');
-      await sh('.', 'task-org rm -y --volumes shop-app');
+      await sh('shop', 'task-org compose stop; ls ../other');
+      await app.script(2, 'task-org compose -p shop down -v -y', lab.homeInside);
       await expect
         .poll(() => sh('.', 'task-org volume mounts'), { timeout: WAIT_MS })
         .toMatch(/other.*has been deleted/);
@@ -107,7 +119,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
       const command = ['sh', '-c', 'test ! -e /data/typo && exec sleep 9999'];
       await deploy('loop', '../srv/loop', { command, restart: 'always' });
       await sh('loop', 'touch ../srv/loop/typo; task-org compose restart || true');
-      await expect.poll(() => sh('loop', 'task-org ps'), { timeout: WAIT_MS }).toMatch(/loop-app.*restarting/);
+      await expect.poll(() => sh('loop', 'task-org ps'), { timeout: WAIT_MS }).toMatch(/loop-app.*backoff/);
       await until('the edit succeeds', WAIT_MS, () => sh('srv/loop', 'rm -f typo; echo ok').catch(() => ''));
       await until('it runs', WAIT_MS, () => sh('loop', 'task-org exec app echo ok').catch(() => ''));
     });
@@ -120,9 +132,26 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
       expect(await sh('loop', 'task-org exec app cat /data/f1 /data/f6')).toBe('1\n6');
     });
 
+    it('shows the results of a service that has finished, and an export has an edit of them', async () => {
+      await deploy('once', 'data', {
+        command: ['sh', '-c', 'until [ -e /data/go ]; do sleep 0.1; done; echo out >/data/result'],
+      });
+      await sh('once', 'touch data/go');
+      await expect.poll(() => sh('once', 'task-org ps -a'), { timeout: WAIT_MS }).toMatch(/once-app.*finished/);
+      expect(await sh('once', 'cat data/result')).toBe('out');
+      const said = await sh(
+        'once',
+        'echo edited >data/result; task-org backup export --stack once --to ../exported --key-file ../key --without-images',
+      );
+      expect(said).not.toContain('newer data');
+      expect(await sh('once', 'task-org volume cp once-app:/data/result copy >/dev/null 2>&1; cat copy')).toBe(
+        'edited',
+      );
+    });
+
     it('is read-only without replication, also from a backup', async () => {
       await deploy('plain', 'data', { 'x-task-org': { replication: 'none' } });
-      const { node }: TaskView = JSON.parse(await sh('.', 'task-org inspect plain-app --json'));
+      const [{ node }]: [TaskView] = JSON.parse(await sh('.', 'task-org inspect plain-app 2>/dev/null'));
       expect(await sh('plain', 'echo kept >data/a; task-org compose stop >/dev/null 2>&1; cat data/a')).toBe('kept');
       await expect(sh('plain', 'echo lost >data/a')).rejects.toThrow('Read-only file system');
       await lab.kill(node === 'node2' ? 2 : 3);
