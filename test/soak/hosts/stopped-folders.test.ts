@@ -84,8 +84,8 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
       const host = node === 'node2' ? 2 : 3;
       await sh('shop', 'task-org down; echo four >data/a');
       await lab.kill(host);
-      expect(await until('it answers', WAIT_MS, () => sh('shop', 'cat data/a').catch(() => ''))).toBe('four');
-      expect(await sh('shop', 'task-org volume cp shop-app:/data/a fourth >/dev/null 2>&1; cat fourth')).toBe('four');
+      expect(await until('it answers', WAIT_MS, () => sh('shop', 'cat data/a').catch(() => undefined))).toBe('four');
+      expect(await sh('shop', 'task-org volume export shop-app 2>/dev/null | tar xO --wildcards \\*/a')).toBe('four');
       expect(await sh('shop', `${UP}; task-org exec app cat /data/a`)).toBe('four');
       await cluster.restore(host);
     });
@@ -117,26 +117,28 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
   describe('other projects', () => {
     it('repairs the configuration of a service that keeps crashing', async () => {
       const command = ['sh', '-c', 'test ! -e /data/typo && exec sleep 9999'];
-      await deploy('loop', '../srv/loop', { command, restart: 'always' });
-      await sh('loop', 'touch ../srv/loop/typo; task-org compose restart || true');
+      await deploy('loop', 'data', { command, restart: 'always' });
+      await sh('loop', 'touch data/typo; task-org compose restart || true');
       await expect.poll(() => sh('loop', 'task-org ps'), { timeout: WAIT_MS }).toMatch(/loop-app.*backoff/);
-      await until('the edit succeeds', WAIT_MS, () => sh('srv/loop', 'rm -f typo; echo ok').catch(() => ''));
-      await until('it runs', WAIT_MS, () => sh('loop', 'task-org exec app echo ok').catch(() => ''));
+      await until('the edit succeeds', WAIT_MS, () => sh('loop', 'rm -f data/typo').catch(() => undefined));
+      await until('it runs', WAIT_MS, () => sh('loop', 'task-org exec app echo ok').catch(() => undefined));
     });
 
     it('holds a backup when most of a folder outside the project is deleted, and not for ordinary deletions', async () => {
-      await sh('srv/loop', 'for i in 1 2 3 4 5 6; do echo $i >f$i; done; echo x >.f1.swp; rm .f1.swp');
-      await sh('srv', 'rm -rf loop || true');
+      await deploy('far', '../srv/far');
+      await sh('srv/far', 'for i in 1 2 3 4 5 6; do echo $i >f$i; done; echo x >.f1.swp; rm .f1.swp f6');
+      expect(await app.status(1)).not.toContain('live folder');
+      await sh('srv', 'rm -rf far || true');
       const [, restore] = await untilStatus(/most files of the live folder .*\n {2}next: ([^;]*)/);
       await sh('.', `${restore} -y`);
-      expect(await sh('loop', 'task-org exec app cat /data/f1 /data/f6')).toBe('1\n6');
+      expect(await sh('far', 'task-org exec app cat /data/f1 /data/f6')).toBe('1\n6');
     });
 
     it('shows the results of a service that has finished, and an export has an edit of them', async () => {
       await deploy('once', 'data', {
         command: ['sh', '-c', 'until [ -e /data/go ]; do sleep 0.1; done; echo out >/data/result'],
       });
-      await sh('once', 'touch data/go');
+      await sh('once', 'touch data/go || true');
       await expect.poll(() => sh('once', 'task-org ps -a'), { timeout: WAIT_MS }).toMatch(/once-app.*finished/);
       expect(await sh('once', 'cat data/result')).toBe('out');
       const said = await sh(
@@ -155,7 +157,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders'))('a live folder at rest'
       expect(await sh('plain', 'echo kept >data/a; task-org compose stop >/dev/null 2>&1; cat data/a')).toBe('kept');
       await expect(sh('plain', 'echo lost >data/a')).rejects.toThrow('Read-only file system');
       await lab.kill(node === 'node2' ? 2 : 3);
-      expect(await until('it answers', WAIT_MS, () => sh('plain', 'cat data/a').catch(() => ''))).toBe('kept');
+      expect(await until('it answers', WAIT_MS, () => sh('plain', 'cat data/a').catch(() => undefined))).toBe('kept');
     });
   });
 });
