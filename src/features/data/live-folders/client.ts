@@ -36,7 +36,7 @@ export const realDirectory = (path: string): Promise<string> =>
 export async function checkDirectory(
   client: ApiClient,
   directory: string,
-  user: { readonly stack: string; readonly isBind: true } | { readonly task: string },
+  user: { readonly stack: string; readonly isBind: boolean } | { readonly task: string },
 ): Promise<void> {
   if (!client.isLocal)
     throw new TaskOrgError('refused', 'a live folder needs the peer of this machine', {

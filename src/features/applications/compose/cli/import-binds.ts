@@ -23,16 +23,19 @@ import type { ImportSource } from '../service/bind-imports.ts';
 import { pathsToImport } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
 import { type StackDraft, translateProject } from '../translate/stack.ts';
+import { pathsToImportByDefault } from './default-imports.ts';
 import { stackRoute } from './project.ts';
 import { checkForUp, isStrict, type UpFlags } from './up-flags.ts';
 
-// Turns host paths into volumes: those of the kind `replicated`, or with `up --import-binds` all that are written.
+// Turns host paths into volumes: those of the kind `replicated`, new ones that are not allowed as host paths, or with `up --import-binds` all that are written.
 // Later deployments learn from the cluster which paths those are.
 
 export interface BindImport extends ImportSource {
   /** The binds at and below its path. */
   readonly sources: readonly string[];
   readonly isMissing: boolean;
+  /** Nobody has asked for the import, so a missing folder is created, as under Docker. */
+  readonly isByDefault?: boolean;
   /** Absent if its files could not be read. */
   readonly bytes?: number;
 }
@@ -84,7 +87,8 @@ export async function planImports(
   flags: UpFlags,
 ): Promise<BindImport[]> {
   const declared = pathsToImport(project, selected);
-  if (declared.length === 0 && !flags.importBinds) return [];
+  const hasHostPaths = [...sortMounts(project).values()].some(({ binds }) => binds.length > 0);
+  if (declared.length === 0 && !flags.importBinds && !(flags.mayImport && hasHostPaths)) return [];
   if (declared.length > 0 && !flags.mayImport)
     throw new TaskOrgError('refused', `${declared[0]} is to be replicated, but is still a path of the machine`, {
       hint: 'run task-org up, which imports it',
@@ -92,10 +96,15 @@ export async function planImports(
   const { tasks } = translateProject(project);
   const specs = tasks.map(({ spec }) => spec);
   const isSelected = (service: string | undefined): boolean => selected.includes(service ?? '');
+  const byDefault =
+    flags.importBinds || !flags.mayImport
+      ? []
+      : (await pathsToImportByDefault(client, project, specs, selected)).filter((path) => !declared.includes(path));
+  if (declared.length + byDefault.length === 0 && !flags.importBinds) return [];
   const candidates = importCandidates(specs).filter(({ path }) =>
     flags.importBinds
       ? specs.some((spec) => isSelected(spec.service) && usesPath(spec, path))
-      : declared.includes(path),
+      : declared.includes(path) || byDefault.includes(path),
   );
   const skip = (path: string, why: string): void => {
     if (declared.some((one) => isWithin(one, path)))
@@ -120,6 +129,9 @@ export async function planImports(
   for (const { path, obstacle } of [...candidates, ...located.items]) if (obstacle !== undefined) skip(path, obstacle);
   const imports: BindImport[] = [];
   for (const source of located.items.filter(({ obstacle }) => obstacle === undefined)) {
+    const isByDefault = byDefault.includes(source.path);
+    // It is a host path of the stack already, or was.
+    if (isByDefault && (source.users.length > 0 || source.machine || source.question)) continue;
     const local = await inspectPath(source.path);
     if ((local.mount?.isNetwork && !declared.includes(source.path)) || local.failure === 'unmounted') {
       skip(source.path, 'it is on a share, which needs no import to fail over');
@@ -130,14 +142,19 @@ export async function planImports(
       continue;
     }
     const binds = specs.flatMap((spec) => spec.binds ?? []).filter((bind) => isWithin(bind.source, source.path));
-    let one: BindImport = { ...source, sources: binds.map((bind) => bind.source), isMissing: local.kind === 'missing' };
+    let one: BindImport = {
+      ...source,
+      sources: binds.map((bind) => bind.source),
+      isMissing: local.kind === 'missing',
+      isByDefault,
+    };
     await checkForUp(flags, async () => {
       expectSource(one, local.identity, isSelected, project.name);
       one = { ...one, bytes: await checkImportable(one.path, one.sources) };
     });
     imports.push(one);
   }
-  if (imports.length === 0) note('there is no host path to import');
+  if (imports.length === 0 && byDefault.length === 0) note('there is no host path to import');
   return imports;
 }
 
@@ -187,7 +204,9 @@ export async function importAndDeploy<T>(
   deploy: (replacement?: string) => Promise<T>,
 ): Promise<T> {
   if (imports.length === 0) return await deploy();
-  const absent = imports.filter(({ isMissing, machine }) => isMissing && machine === undefined).map(({ path }) => path);
+  const absent = imports
+    .filter(({ isMissing, machine, isByDefault }) => isMissing && machine === undefined && !isByDefault)
+    .map(({ path }) => path);
   if (absent.length > 0) {
     printWarnings([`this machine has no ${absent.join(', ')}; if another one has the files, run this there`]);
     await confirm('Start with empty volumes?', yes);
@@ -207,7 +226,7 @@ export async function importAndDeploy<T>(
     await expectUnused(imports.map(({ path }) => path));
     const result = await deploy(replacement);
     if (start === false && users.length > 0) await client.json('POST', `${stackRoute(project)}/stop`, order);
-    for (const { path } of imports) note(`${path} is imported; the original stays as it is, and is no longer used`);
+    for (const { path } of imports) note(`${path} is imported`);
     return result;
   } catch (error) {
     if (running.length > 0) note(`starting ${running.join(', ')} again`);
@@ -256,7 +275,5 @@ export function describeImports(
     obstacle || shares.some(({ source }) => source === path) ? [] : path,
   );
   if (paths.length === 0) return [];
-  return [
-    `up --import-binds turns ${paths.join(', ')} into volumes that fail over, and leaves the originals untouched.`,
-  ];
+  return [`up --import-binds turns ${paths.join(', ')} into volumes that fail over.`];
 }

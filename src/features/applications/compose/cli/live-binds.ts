@@ -12,6 +12,7 @@ import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind } from '../loader/mount-kinds.ts';
 import { liveBinds } from '../translate/mount-kinds.ts';
 import type { StackDraft } from '../translate/stack.ts';
+import { isSystemPlace } from './default-imports.ts';
 
 // Keeps the paths of a project's writable binds true on this machine. Their files first reach the cluster like those of any bind.
 
@@ -62,6 +63,7 @@ export async function planLiveBinds(
   if (!client.isLocal)
     printWarnings(declared.map(({ source }) => `${source} is not live here, since the peer is not this machine's`));
   const listed = await folders.mountedHere(client);
+  const home = await folders.realDirectory(project.directory);
   const released: string[] = [];
   const steps: LiveBinds['afterDeployment'][] = [];
   for (const holding of client.isLocal ? Map.groupBy(draft.holdings, ({ volume }) => volume).values() : []) {
@@ -92,7 +94,16 @@ export async function planLiveBinds(
     // The same path on another machine, or in another copy of the project, is not the folder that was adopted.
     const isElsewhere = adoptedFrom !== undefined && !isAdopting && present === undefined && kind !== 'live';
     const isAbsent = importedFrom !== undefined && !imported.includes(source) && !existsSync(source) && kind !== 'live';
-    if (!isWanted || hasTwin || isElsewhere || isAbsent || !(await mayBeLive(client, directory, stack, kind))) continue;
+    // `adopt` has shown the path in its plan, and the owner has asked for any other import.
+    const isBind = isAdopting || present !== undefined || path === undefined || !isSystemPlace(directory, home);
+    if (
+      !isWanted ||
+      hasTwin ||
+      isElsewhere ||
+      isAbsent ||
+      !(await mayBeLive(client, directory, { stack, isBind }, kind))
+    )
+      continue;
     const holdsProject = project.files.some((file) => isWithin(file, source));
     const isRelative = project.relativePaths.has(source) && kind !== 'live';
     steps.push(async (undelivered, since) => {
@@ -125,11 +136,11 @@ export async function planLiveBinds(
 async function mayBeLive(
   client: ApiClient,
   directory: string,
-  stack: string,
+  user: { readonly stack: string; readonly isBind: boolean },
   kind: string | undefined,
 ): Promise<boolean> {
   try {
-    await folders.checkDirectory(client, directory, { stack, isBind: true });
+    await folders.checkDirectory(client, directory, user);
     return true;
   } catch (error) {
     if (kind === 'live' || !hasCode(error, 'refused', 'invalid_input', 'not_found', 'unreachable')) throw error;
