@@ -33,7 +33,7 @@ async function begin(client: ApiClient, peer: LocalPeer, folder: SharedFolder, a
     holders: [{ task: name, sizeBytes: size?.bytes ?? 0 }],
   };
   await checkDirectory(client, path, { stack: name, isBind: true });
-  const deployment = { tasks: [document], source: path };
+  const deployment = { tasks: [document], source: path, hasAdoptionChoices: true };
   await client.json('PUT', `/v1/stacks/${name}/adoption`, { attempt, choices, deployment });
   const copies = [{ task: name, volume: name, source: path, ...(size && { size }) }];
   const loads = await loadsOf([spec], copies, peer.dataDir);
