@@ -1,4 +1,5 @@
-import { execFile } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import * as fs from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -32,14 +33,16 @@ async function mount(task: string, name: string): Promise<void> {
   await cluster.call(1, 'POST', '/v1/live-folders', { directory, task, path: `/data/${name}`, ...bind });
 }
 
-function fileServers(): number {
+function fileServers(): number[] {
   const processes = listProcesses();
   const isOurs = (pid: number): boolean => argumentsOf(pid).some((word) => word.includes(cluster.dir));
   const parentOf = (pid: number): number => processes.find((one) => one.pid === pid)?.ppid ?? 1;
-  return processes.filter(
-    ({ pid, ppid }) =>
-      argumentsOf(pid).some((word) => word.endsWith('folder-server.js')) && (isOurs(ppid) || isOurs(parentOf(ppid))),
-  ).length;
+  return processes
+    .filter(
+      ({ pid, ppid }) =>
+        argumentsOf(pid).some((word) => word.endsWith('folder-server.js')) && (isOurs(ppid) || isOurs(parentOf(ppid))),
+    )
+    .map(({ pid }) => pid);
 }
 
 describe.skipIf(lacks('live-folders'))('the live folder of a bind', () => {
@@ -157,16 +160,37 @@ print(rename(1), rename(2))'; cat mapped; head -c4 $V/other; rm mapped other`);
     const directory = await fs.open(join(cluster.dir, 'there/main/cwd'));
     try {
       await run('tar', ['cf', join(cluster.dir, 'all.tar'), 'here', 'there'], { cwd: cluster.dir });
-      expect(fileServers()).toBeGreaterThan(0);
-      expect(fileServers()).toBeLessThan(MANY / 2);
+      expect(fileServers().length).toBeGreaterThan(0);
+      expect(fileServers().length).toBeLessThan(MANY / 2);
       const { items } = await cluster.call<{ items: FolderView[] }>(1, 'GET', '/v1/live-folders');
       expect(items.filter(({ isConnected }) => isConnected)).toHaveLength(MANY + 2);
-      await until('no file server runs', WAIT_MS, async () => fileServers() === 0);
+      await until('no file server runs', WAIT_MS, async () => fileServers().length === 0);
       await run('ls', ['-l', 'here', 'there'], { cwd: cluster.dir });
-      expect(fileServers()).toBe(0);
+      expect(fileServers()).toEqual([]);
       expect(await fs.readFile(`/proc/self/fd/${directory.fd}/a`, 'utf8')).toBe('a\n');
     } finally {
       await directory.close();
+    }
+  });
+
+  test('lets a writer be killed while its server hangs, and serves other folders meanwhile', async () => {
+    await until('no file server runs', WAIT_MS, async () => fileServers().length === 0);
+    const file = await fs.open(join(cluster.dir, 'here/many1/open'), 'w');
+    // Otherwise the test's own fork would wait for the server when it closes its copy of the descriptor.
+    await file.sync();
+    const [server = expect.unreachable()] = fileServers();
+    process.kill(server, 'SIGSTOP');
+    try {
+      const start = performance.now();
+      const writer = spawn('timeout', ['--foreground', '-sKILL', '1', 'echo', 'x'], {
+        stdio: ['ignore', file.fd, 'ignore'],
+      });
+      await once(writer, 'exit');
+      expect(await fs.readdir(join(cluster.dir, 'here/many3'))).toEqual([]);
+      expect(performance.now() - start).toBeLessThan(20_000);
+    } finally {
+      process.kill(server, 'SIGCONT');
+      await file.close().catch(() => {});
     }
   });
 

@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { watch } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { liveMounts } from '#adapters/host/mounts.ts';
@@ -140,6 +141,31 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     expect(liveMounts().filter((path) => path === inbox)).toHaveLength(1);
     await sh('seq 50000 >numbers; for i in $(seq 40); do cp numbers many/$i & done; wait', { cwd: inbox });
     expect(await inTask('cd data; for i in $(seq 40); do cmp numbers many/$i; done; echo same')).toBe('same\n');
+  });
+
+  test('keeps every closed file through a planned move', async () => {
+    const closed: string[] = [];
+    let isMoved = false;
+    const writing = (async () => {
+      for (let i = 0; !isMoved; i++)
+        await fs
+          .writeFile(join(inbox, 'many', `moving${i}`), Buffer.alloc(600_000, 'x'))
+          .then(
+            () => closed.push(`moving${i}`),
+            () => {},
+          )
+          .then(() => delay(50));
+    })();
+    try {
+      await ok('migrate', 'app', '--to', (await ok('ps')).includes('node2') ? 'node3' : 'node2');
+      const before = closed.length;
+      await until('writes go on', WAIT_MS, async () => closed.length > before + 1);
+    } finally {
+      isMoved = true;
+      await writing;
+    }
+    const complete = await inTask('cd data/many; find . -name "moving*" -size 600000c | cut -c3-; rm moving*');
+    expect(complete.split('\n')).toEqual(expect.arrayContaining(closed));
   });
 
   test('follows a failover, and fails the close of a file that was open', async () => {
