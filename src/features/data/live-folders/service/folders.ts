@@ -30,6 +30,7 @@ import {
   type MountRequest,
   type MountStatus,
 } from '../model.ts';
+import { SYNC_VERSION } from '../sync/model.ts';
 import type { SyncProcess } from '../sync/sync-process.ts';
 import { SyncedFolders } from '../sync/synced-folders.ts';
 import { keepBootUnit } from './boot-unit.ts';
@@ -127,6 +128,8 @@ export class Folders {
    * directory that has files is refused with already_exists.
    */
   async mount(request: MountRequest): Promise<void> {
+    // Until every machine can serve it, the bind is not listed, and `up` goes on merging its edits.
+    if (!isMount(request) && !clusterSupports(this.#ctx.driver.peer.state(), SYNC_VERSION)) return;
     await this.#inTurn(async () => {
       const known = this.#entries.get(request.directory)?.folder;
       const wanted = await (request.volume === undefined ? this.#ofTask(request, known) : this.#ofBind(request, known));

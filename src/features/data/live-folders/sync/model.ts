@@ -1,6 +1,8 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/closed.ts';
 
+/** The first records version whose peers serve `METHOD_SYNC`. */
+export const SYNC_VERSION = 15;
 export const METHOD_SYNC = 'live-folder.sync';
 /** In the data directory: the base of each synchronized folder, and the files that were overwritten or deleted. */
 export const SYNC_DIRECTORY = 'synced-folders';
