@@ -14,11 +14,8 @@ export const hasContainerName = ({ stack, networks = [] }: Attached, name: strin
   networks.length > 0 &&
   networks.every((network) => typeof network !== 'string' && network.aliases?.includes(name));
 
-/** The name that Docker Compose would give the slot's container. Undefined for a one-off command, a stack's copy, or a task outside a stack. */
-export function dockerNameOf(spec: TaskSpec, slot: number): string | undefined {
-  const { runtime, stack, service, containerName } = spec;
-  if (runtime !== 'docker' || spec.oneOff || spec.copyOf || spec.volumesOnly) return undefined;
-  const name = containerName ?? (stack && service && `${stack}-${service}-${slot + 1}`);
+/** The name that the task's container takes in place of `taskorg-TASK-...`, if any. */
+export function dockerNameOf({ containerName, oneOff }: TaskSpec): string | undefined {
   // The prefix marks branches and relays.
-  return name && !name.startsWith('taskorg-') ? name : undefined;
+  return oneOff || containerName?.startsWith('taskorg-') ? undefined : containerName;
 }

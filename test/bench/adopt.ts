@@ -106,9 +106,7 @@ async function trial({ log }: BenchContext, lab: HostLab, all: readonly number[]
         .map((line) => line.replace(/^\d+/, (at) => ((Number(at) - timeOf('measuring')) / 1000).toFixed(1)))
         .join('\n'),
     );
-    const pid = Number(
-      await sh("docker inspect -f '{{.State.Pid}}' $(docker ps -q -f label=org.task-org.name=files-web)"),
-    );
+    const pid = Number(await sh("docker inspect -f '{{.State.Pid}}' $(docker ps -q -f name=taskorg-files-web)"));
     await requireFiles(`/proc/${lab.initPid(1)}/root/proc/${pid}/root/data`, written, ['log', 'database']);
     const plannedMs = Number(/downtime: about (\d+) s/.exec(output)?.[1]) * 1000;
     return { rsyncMs, downtimeMs, plannedMs, copyMs: timeOf('copying what has changed') - timeOf('while Docker runs') };

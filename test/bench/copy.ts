@@ -89,7 +89,7 @@ export async function benchCopy(context: BenchContext): Promise<BenchReport> {
 function findLibrary(lab: HostLab): Promise<string> {
   return until('the web server runs', TIMEOUT_MS, async () => {
     for (const host of PEER_HOSTS) {
-      const name = (await lab.runningContainers(host)).find((one) => one.includes('photos-web'));
+      const name = (await lab.runningContainers(host)).find((one) => one.startsWith('taskorg-photos-web'));
       if (name === undefined) continue;
       const format = '{{range .Mounts}}{{if eq .Destination "/library"}}{{.Source}}{{end}}{{end}}';
       const source = await lab.run(host, ['docker', 'inspect', '--format', format, name]);

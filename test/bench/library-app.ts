@@ -100,7 +100,7 @@ export class PhotoApp {
 
   async containerOf(service: string): Promise<{ readonly host: number; readonly name: string }> {
     for (const host of PEER_HOSTS.filter((one) => this.#lab.isUp(one))) {
-      const name = (await this.#lab.runningContainers(host)).find((one) => one.includes(`photos-${service}`));
+      const name = (await this.#lab.runningContainers(host)).find((one) => one.startsWith(`taskorg-photos-${service}`));
       if (name !== undefined) return { host, name };
     }
     throw new Error(`no host runs the service ${service}`);

@@ -154,18 +154,17 @@ class Project {
     const expected = this.#acknowledged;
     const containers = await lab.findRunning(HOSTS, `${this.name}-app`);
     expect(containers).toHaveLength(1);
-    const { host, name, side } = containers[0] ?? expect.unreachable();
+    const { host, name } = containers[0] ?? expect.unreachable();
     const exec = (script: string) => lab.runInContainer(host, name, ['sh', '-ec', script]);
     for (const script of ['md5sum </bind/large | cmp - /bind/sum; cat /bind/rows', 'cat /data/rows']) {
       const rows = new Set((await exec(script)).split('\n'));
       expect(expected.filter((n) => !rows.has(n))).toEqual([]);
     }
+    const side = name.startsWith('taskorg-') ? 'cluster' : 'docker';
     if (lab.isUp(SOURCE))
-      expect(
-        await this.sh(
-          `docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' ${this.name}-app-1${side === 'cluster' ? '-before-adopt' : ''}`,
-        ),
-      ).toBe(side === 'docker' ? 'always\n' : 'no\n');
+      expect(await this.sh(`docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' ${this.name}-app-1`)).toBe(
+        side === 'docker' ? 'always\n' : 'no\n',
+      );
     return side;
   }
 

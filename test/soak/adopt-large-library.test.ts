@@ -79,17 +79,17 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
     }
 
     /** One container runs, with every file and every acknowledged write. Returns its host and its name. */
-    async function expectAllData(): Promise<{ host: number; name: string; side: string }> {
+    async function expectAllData(): Promise<{ host: number; name: string }> {
       const wanted = acknowledged().length + 2;
       await until('writes are acknowledged', WAIT_MS, () => acknowledged().length >= wanted, 200);
       const rows = acknowledged();
       const running = await lab.findRunning(HOSTS, '');
       expect(running).toHaveLength(1);
-      const { host, name, side } = running[0] ?? expect.unreachable();
+      const { host, name } = running[0] ?? expect.unreachable();
       expect(await lab.runInContainer(host, name, ['sh', '-ec', SUMS, '/library'])).toBe(sums);
       const found = new Set((await lab.runInContainer(host, name, ['cat', '/library/rows'])).split('\n'));
       expect(rows.filter((row) => !found.has(row))).toEqual([]);
-      return { host, name, side };
+      return { host, name };
     }
 
     async function untilInSync(): Promise<void> {
@@ -156,11 +156,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
       const before = usedBytes(SECOND);
       await lab.spawn(FIRST, 'adopt', [...program, ...args], { cwd: project });
       await until('most is copied', WAIT_MS, () => usedBytes(SECOND) - before > 0.7 * libraryBytes, 20);
-      expect(await lab.running(FIRST)).toMatchObject([{ name: 'photos-app-1', side: 'docker' }]);
+      expect(await lab.runningContainers(FIRST)).toEqual(['photos-app-1']);
       cluster.fleet.setReachable([FIRST, SECOND], false);
       await lab.kill(FIRST, SECOND);
       await Promise.all([FIRST, SECOND].map((host) => cluster.restore(host)));
-      expect(await expectAllData()).toEqual({ host: FIRST, name: 'photos-app-1', side: 'docker' });
+      expect(await expectAllData()).toEqual({ host: FIRST, name: 'photos-app-1' });
     });
 
     it('is adopted on the second machine, which gets only what it lacks', async () => {
@@ -169,7 +169,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
       const sentShare = (lab.counters(FIRST).txBytes - sentBefore) / libraryBytes;
       report(`it sent ${Math.round(100 * sentShare)} % of the library`);
       expect(sentShare).toBeLessThan(isResumed ? 0.8 : 1.2);
-      expect(await expectAllData()).toEqual({ host: SECOND, name: 'photos-app-1', side: 'cluster' });
+      expect(await expectAllData()).toEqual({ host: SECOND, name: expect.stringMatching(/^taskorg-/) });
       expect(await sh(`busybox sh -ec '${SUMS}' library`)).toBe(sums);
       expect([copiesOn(FIRST), copiesOn(SMALL)]).toEqual([[], []]);
     });
@@ -200,7 +200,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
       await untilInSync();
       await expect(sh('task-org eject -y')).rejects.toThrow('--give-up-copy');
       report(await sh('task-org eject -y --give-up-copy'));
-      expect(await expectAllData()).toEqual({ host: FIRST, name: 'photos-app-1', side: 'docker' });
+      expect(await expectAllData()).toEqual({ host: FIRST, name: 'photos-app-1' });
       expect(await sh(`busybox sh -ec '${SUMS}' library`)).toBe(sums);
       expect(HOSTS.map((host) => copiesOn(host).length)).toEqual([0, 1, 0]);
     });

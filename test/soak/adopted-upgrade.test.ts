@@ -251,7 +251,6 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
     await sh(CURRENT, 'task-org eject --yes --leave shop-app:/cgi-bin --leave shop-notes:/cgi-bin');
     const names = await Promise.all(HOSTS.map((host) => lab.runningContainers(host)));
     expect(names.map((list) => list.toSorted())).toEqual([['shop-app-1', 'shop-notes-1'], [], []]);
-    expect((await lab.running(1)).map(({ side }) => side)).toEqual(['docker', 'docker']);
     await expectRows();
     await expectDeliveredFiles();
     await expectFolder('ejected');

@@ -34,7 +34,7 @@ async function ok(...call: Parameters<typeof taskOrg>): Promise<string> {
 const shows = (host: number, args: readonly string[], pattern: RegExp) =>
   until(`${pattern} in ${args.join(' ')}`, WAIT_MS, async () => pattern.test((await taskOrg(host, args)).text), 500);
 const runsOn = (host: number, task: string) =>
-  until(task, WAIT_MS, async () => (await shell(host, `docker ps -q -f label=org.task-org.name=${task}`)) !== '', 500);
+  until(task, WAIT_MS, async () => (await shell(host, `docker ps -q -f name=taskorg-${task}-`)) !== '', 500);
 const install = (host: number, ...options: string[]) =>
   ['service', 'install', '--allow-background', '--', '--name', `node${host}`, '--no-mdns'].concat(options);
 const joinCluster = async (host: number) =>
@@ -121,7 +121,7 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
     expect((await taskOrg(1, ['allow', '--node', 'node2', 'host-network'])).text).toContain('node2 has opted out');
     await ok(1, runOn('node2', 'owned', '--network', 'host'));
     await shows(1, ['why', 'owned'], /run on that machine: task-org allow --task owned host-network/);
-    expect(await shell(2, 'docker ps -aq -f name=owned-')).toBe('');
+    expect(await shell(2, 'docker ps -aq -f name=taskorg-owned-')).toBe('');
     await ok(2, ['allow', 'host-network']);
     await runsOn(2, 'owned');
     expect(await ok(1, ['allow', 'rm', '--all', 'host-network'])).toContain('node2 still allows host-network');

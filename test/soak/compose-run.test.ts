@@ -25,7 +25,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:script'))(
     let fleet: Fleet;
     const inside = (name: string): string => join(lab.homeInside, name);
     const docker = async (host: number, ...args: string[]) => (await lab.run(host, ['docker', ...args])).trim();
-    const containers = (host: number, name: string) => docker(host, 'ps', '-qf', `name=^(taskorg-)?${name}`);
+    const containers = (host: number, name: string) => docker(host, 'ps', '-qf', `name=taskorg-${name}`);
 
     function project(name: string, file: object) {
       mkdirSync(join(lab.paths(2).home, name), { recursive: true });

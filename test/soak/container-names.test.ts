@@ -44,11 +44,17 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:docker-c
 
     it('exec, logs and cp reach the replica after adopt, and after a restart', async () => {
       const command = ['sh', '-c', 'echo "in $$TASKORG_TASK"; sleep 9999'];
-      await write('shop', { store: box({ container_name: 'db', volumes: ['/data'], command }), web: box() });
+      await write('shop', {
+        store: box({ container_name: 'db', volumes: ['/data'], command }),
+        web: box(),
+        idle: box(),
+      });
+      await sh('.', "mkdir -p /etc/cron.d; echo '@daily root docker exec shop-web-1 true' >/etc/cron.d/shop");
       await sh('shop', 'docker compose up -d; task-org adopt -y; task-org exec shop-store touch /data/new');
       expect(await taskCalled('db')).toBe('shop-store');
       expect(await taskCalled('shop-web-1')).toBe('shop-web');
       expect(await sh('shop', 'docker logs db; docker cp db:/data/new - | tar t')).toBe('in shop-store\nnew');
+      expect(await sh('.', 'docker ps -f name=idle --format {{.Names}}')).toMatch(/^taskorg-shop-idle-/);
       await sh('shop', 'task-org compose stop store');
       await expect(taskCalled('db')).rejects.toThrow('No such container');
       await sh('shop', 'task-org up -d --wait --force-recreate');
@@ -58,7 +64,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:docker-c
 
     it("does not capture another stack's service of that name, whichever starts first", async () => {
       const server = (text: string) => ['sh', '-c', `echo ${text} >/tmp/index.html; httpd -f -h /tmp`];
-      await write('wiki', { db: box({ command: server('db') }), cache: box({ command: server('cache') }), app: box() });
+      await write('wiki', {
+        db: box({ command: server('db') }),
+        cache: box({ command: server('cache') }),
+        app: box({ container_name: 'wiki-app-1' }),
+      });
       await write('late', { one: box({ container_name: 'cache' }) });
       await sh('wiki', 'task-org up -d --wait; cd ../late; task-org up -d --wait');
       expect(await taskCalled('cache')).toBe('late-one');
@@ -83,16 +93,16 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:docker-c
     });
 
     it('a failed eject gives them back to the replicas', async () => {
-      await write('stays', { app: box() });
+      await write('stays', { app: box({ container_name: 'stays-app-1' }) });
       await sh('stays', 'task-org up -d --wait');
       const id = await idOf('stays-app-1');
-      await write('stays', { app: box({ cpuset: '999' }) });
+      await write('stays', { app: box({ container_name: 'stays-app-1', cpuset: '999' }) });
       await expect(sh('stays', 'task-org eject -y')).rejects.toThrow('compose create failed');
       expect(await idOf('stays-app-1')).toBe(id);
     });
 
     it('`~` stays the home of whoever ran Compose, in adopt, up and eject', async () => {
-      await write('tilde', { app: box({ volumes: ['~/notes:/notes'] }) });
+      await write('tilde', { app: box({ container_name: 'tilde-app-1', volumes: ['~/notes:/notes'] }) });
       await sh(
         'tilde',
         'mkdir -p owner/notes; echo old >owner/notes/a; HOME=$PWD/owner docker compose up -d; task-org adopt -y',

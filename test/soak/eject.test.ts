@@ -189,7 +189,7 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
     });
     await sh(FIRST, 'once', 'task-org up --wait');
     const containers = () => sh(TARGET, 'once', "docker ps -af name=once-init --format '{{.Names}} {{.State}}'");
-    expect(await containers()).toMatch(/^once-init-1\S* exited\n$/);
+    expect(await containers()).toMatch(/^taskorg-once-init\S+ exited\n$/);
     expect(await sh(TARGET, 'once', 'task-org eject -y')).toContain('once runs under Docker');
     expect(await containers()).toBe('once-init-1 exited\n');
     await sh(TARGET, 'once', 'docker compose down');
@@ -228,7 +228,7 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       expect(expected.filter((n) => !found.has(n))).toEqual([]);
       const databases = await lab.findRunning(HOSTS, 'shop-db');
       expect(databases).toHaveLength(1);
-      return (databases[0] ?? expect.unreachable()).side;
+      return databases[0]?.name.startsWith('taskorg-') ? 'cluster' : 'docker';
     }
 
     /** Starts eject, and resolves once it has printed `text`. */

@@ -55,7 +55,7 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('fixed addresses', { timeout:
   const lab = createHostLab({ hosts: 4, dir: join(tmpdir(), prefix), prefix, subnet: `${LAN}.0/24`, docker: true });
   const net = new NetworkLab(lab);
   const get = (url: string): string => `timeout 3 wget -qO- http://${url} 2>/dev/null || echo none`;
-  const containerOf = (task: string): string => `$(docker ps -qf label=org.task-org.name=${task} | head -1)`;
+  const containerOf = (task: string): string => `$(docker ps -qf name=taskorg-${task}- | head -1)`;
   const ask = (flags = '') => net.sh(OUTSIDE, `dig +short +time=1 +tries=1 ${flags} @${FLOATING} nas.example`);
 
   function up(project: string, file: object) {

@@ -49,9 +49,7 @@ function project(name: string, services: object, rest: object = {}) {
 
 async function containers(task: string): Promise<{ host: number; id: string }[]> {
   const found = HOSTS.filter((host) => lab.isUp(host)).map(async (host) =>
-    (await shell(host, `docker ps -q -f name=taskorg-${task}- -f name=^${task}-`))
-      .split('\n')
-      .flatMap((id) => (id ? { host, id } : [])),
+    (await shell(host, `docker ps -q -f name=taskorg-${task}-`)).split('\n').flatMap((id) => (id ? { host, id } : [])),
   );
   return (await Promise.all(found)).flat();
 }

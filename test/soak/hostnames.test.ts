@@ -72,9 +72,9 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'program:nft'))('host names', { 
     fleet.submit({ name, image: BUSYBOX_IMAGE, command: ['sh', '-c', IDLE], volumes: ['data:/data'] });
   /** Asked of the engines. */
   async function containers(): Promise<{ task: string; id: string; hostname: string; host: number }[]> {
-    const script = `for c in $(docker ps -q); do docker inspect -f '{{index .Config.Labels "org.task-org.name"}} {{.Id}} {{.Config.Hostname}}' $c; done; true`;
+    const script = `for c in $(docker ps -q); do docker inspect -f '{{.Name}} {{.Id}} {{.Config.Hostname}}' $c; done; true`;
     const lists = HOSTS.filter((host) => lab.isUp(host)).map(async (host) =>
-      [...(await lab.run(host, ['sh', '-c', script])).matchAll(/^(\S+) (\w+) (\S+)$/gm)].map(
+      [...(await lab.run(host, ['sh', '-c', script])).matchAll(/^\/taskorg-(\S+)-0-\w+ (\w+) (\S+)$/gm)].map(
         ([, task = '', id = '', hostname = '']) => ({ task, id, hostname, host }),
       ),
     );

@@ -45,7 +45,7 @@ describe.skipIf(lacks('soak', 'program:docker-compose', ...EXAMPLE_NEEDS))('movi
     await app.answers(1);
     client.host = 1;
     await client.more(5);
-    expect((await lab.running(1)).filter(({ side }) => side === 'docker')).toEqual([]);
+    expect((await lab.runningContainers(1)).filter((name) => !name.startsWith('taskorg-'))).toEqual([]);
     await expectUploads(app, client);
   });
 
@@ -108,6 +108,6 @@ describe.skipIf(lacks('soak', 'program:docker-compose', ...EXAMPLE_NEEDS))('movi
     await lab.kill(1);
     await cluster.restore(1);
     await expect.poll(found, WAIT).toBe(today);
-    expect((await lab.running(1)).filter(({ side }) => side === 'docker')).toEqual([]);
+    expect((await lab.runningContainers(1)).filter((name) => !name.startsWith('taskorg-'))).toEqual([]);
   });
 });

@@ -50,7 +50,7 @@ describe.skipIf(lacks('lab', 'volumes'))('a stack restored into a living cluster
     (await fleet.client(1).request<TaskView>('GET', `/v1/tasks/shop-${task}`)).slots[0];
   /** Waits for a container that runs and is not paused for a backup. The script itself runs once. */
   async function inside(task: string, script: string): Promise<string> {
-    const exec = `docker exec $(docker ps -qf name=^shop-${task}) sh -c "$0"`;
+    const exec = `docker exec $(docker ps -qf name=^taskorg-shop-${task}) sh -c "$0"`;
     const { stdout, stderr } = await until(`${task} runs a command`, WAIT_MS, async () => {
       const slot = await slotOf(task);
       const host = HOSTS.find((one) => slot?.state === 'running' && nodeName(one) === slot.node);

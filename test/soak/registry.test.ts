@@ -56,7 +56,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
       return cli(['apply', '-f', '-'], JSON.stringify(task));
     }
     async function container(host: number, name: string): Promise<{ ImageID: string } | undefined> {
-      const query = { filters: JSON.stringify({ name: [`^/?(taskorg-)?${name}-`] }) };
+      const query = { filters: JSON.stringify({ name: [`taskorg-${name}-`] }) };
       return (
         await new EngineApi(lab.socketPath(host)).call<{ ImageID: string }[]>({
           method: 'GET',
@@ -121,7 +121,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
       await cli(['stop', 'shop']);
       await until('it is gone', WAIT_MS, async () => {
         await docker(1, 'container', 'prune', '-f');
-        return (await docker(1, 'ps', '-aqf', 'name=shop')).trim() === '';
+        return (await docker(1, 'ps', '-aqf', 'name=taskorg-shop')).trim() === '';
       });
       for (const host of [1, 2]) await docker(host, 'rmi', '-f', await pinnedOn(host));
       await publish('shop', 'two');

@@ -56,7 +56,7 @@ describe.skipIf(lacks('lab', 'volumes'))('Docker volumes in a replicated volume'
     });
   /** Waits for a container that runs and is not paused for a backup. The script itself runs once. */
   async function inside(task: string, script: string): Promise<string> {
-    const exec = `docker exec $(docker ps -qf label=org.task-org.name=${task}) sh -c "$0"`;
+    const exec = `docker exec $(docker ps -qf name=^taskorg-${task}) sh -c "$0"`;
     const { stdout, stderr } = await until(`${task} runs a command`, WAIT_MS, async () => {
       const result = await lab.exec(await hostOf(task), ['sh', '-c', exec, `echo ran; ${script}`]);
       return result.stdout.startsWith('ran\n') && result;

@@ -111,7 +111,15 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:arping'))('task-org uni
   /** Loop devices and cgroups are shared by the hosts, so this host's are noted while the peer runs. */
   async function expectRestored(host: number, uninstall: () => Promise<unknown>): Promise<void> {
     const during = await snapshot(host);
-    for (const part of [ADDRESS, '/mounts/ledger', 'taskorg_', 'torgw-', 'net.sock', 'shop-web-', 'task-org-secrets'])
+    for (const part of [
+      ADDRESS,
+      '/mounts/ledger',
+      'taskorg_',
+      'torgw-',
+      'net.sock',
+      'taskorg-shop-web',
+      'task-org-secrets',
+    ])
       expect.soft(during).toContain(part);
     const loops = await sh(host, `grep ' ${dataDir}/mounts/' /proc/mounts | sed 's,^/dev/,/sys/block/,; s, .*,,'`);
     const cgroups = `$(cat ${dataDir}/copies/*/record.json 2>/dev/null | grep -o '/sys/fs/cgroup[^"]*')`;

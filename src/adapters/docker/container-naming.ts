@@ -2,7 +2,7 @@ import { isRunning, type ContainerSummary, type Owner, ownLabels } from './conta
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
-// Gives a service's container the name that it would have under Docker Compose, so that `docker exec NAME` reaches it.
+// Gives a service's container its `container_name`, so that `docker exec NAME` reaches it.
 // Nothing in task-org finds a replica by that name.
 
 const ORIGINAL_SUFFIX = '-before-adopt';

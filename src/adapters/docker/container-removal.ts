@@ -101,8 +101,8 @@ export class ContainerRemovals {
   }
 
   /** Until a removal ends, the engine may hold the name or a port that the next container needs. */
-  async waitForConflicts(replicaId: ReplicaId, { spec, taskId, slot }: DesiredReplica): Promise<void> {
-    const isNamed = dockerNameOf(spec, slot) !== undefined;
+  async waitForConflicts(replicaId: ReplicaId, { spec, taskId }: DesiredReplica): Promise<void> {
+    const isNamed = dockerNameOf(spec) !== undefined;
     const mayConflict = (other: ReplicaId): boolean =>
       spec.ports.length > 0 || other === replicaId || (isNamed && parseReplicaId(other)?.taskId === taskId);
     await Promise.all([...this.#ended].flatMap(([other, removal]) => (mayConflict(other) ? removal : [])));

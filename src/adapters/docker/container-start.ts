@@ -215,8 +215,8 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   }
 }
 
-const wantedName = (owner: Owner, { spec, slot }: DesiredReplica): string | undefined =>
-  owner.isolated ? undefined : dockerNameOf(spec, slot);
+const wantedName = (owner: Owner, { spec }: DesiredReplica): string | undefined =>
+  owner.isolated ? undefined : dockerNameOf(spec);
 
 /** The engine refuses a second container of a replica only while the first has the name with which it was created. */
 async function findRenamed(

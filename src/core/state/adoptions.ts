@@ -53,6 +53,10 @@ export const AdoptionChoices = Closed({
       maxItems: MAX_ADOPTED_MOUNTS,
     }),
   ),
+  /** The names by which the machine's scripts reach the containers of services without a `container_name`. Since version 15. */
+  containerNames: Type.Optional(
+    Type.Array(Closed({ service: Str(128), name: Str(253) }), { maxItems: MAX_ADOPTED_MOUNTS }),
+  ),
   /** What `~` and `$HOME` stood for under Docker, if the project uses them. Since version 15. */
   home: Type.Optional(Str(1024)),
   /** Of its services, unless the project's files give one. Since version 12. */

@@ -82,8 +82,8 @@ export class Site {
       const engine = new EngineApi(engineSocket);
       const listed = await engine.call('GET', '/containers/json', undefined, ASK_TIMEOUT_MS).catch(() => []);
       engine.close();
-      return (listed as { Id: string; Labels: Record<string, string>; Created: number }[])
-        .filter(({ Labels }) => Labels['org.task-org.name'] === task)
+      return (listed as { Id: string; Names: string[]; Created: number }[])
+        .filter(({ Names }) => Names[0]?.startsWith(`/taskorg-${task}-`))
         .map(({ Id, Created }) => ({ host, id: Id, engineSocket, created: Created }));
     };
     return (await Promise.all([...this.#on].map(on))).flat();

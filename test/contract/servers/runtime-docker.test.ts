@@ -247,9 +247,9 @@ else {
         end.close();
       }));
 
-    test("a service's container has Compose's name, and a later agent does not start it a second time", () =>
+    test("a service's container has its container_name, and a later agent does not start it a second time", () =>
       using(async (runtime) => {
-        const replica = replicaFrom(spec(LOOP, { stack: 'named', service: 'web' }));
+        const replica = replicaFrom(spec(LOOP, { stack: 'named', service: 'web', containerName: 'named-web-1' }));
         const { handle } = (await run(runtime, replica)).observed;
         expect(await inspect(handle)).toMatchObject({ Name: '/named-web-1' });
         const later = open();

@@ -37,10 +37,8 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
 
     async function runningServices(): Promise<string[]> {
       const hosts = HOSTS.filter((host) => lab.isUp(host));
-      const names = await Promise.all(
-        hosts.map((host) => lab.run(host, ['docker', 'ps', '--format', '{{.Label "org.task-org.name"}}'])),
-      );
-      return (names.join('').match(/(?<=^uploads-)[a-z]+/gm) ?? []).sort();
+      const names = await Promise.all(hosts.map((host) => lab.run(host, ['docker', 'ps', '--format', '{{.Names}}'])));
+      return (names.join('').match(/(?<=^taskorg-uploads-)[a-z]+/gm) ?? []).sort();
     }
 
     /** Every machine that is up serves the newest upload over HTTPS, with the only certificate that the CA has issued. */
@@ -63,8 +61,8 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
 
     /** The hosts on which Docker itself runs a container of the example. */
     async function dockerHosts(): Promise<number[]> {
-      const all = await Promise.all(HOSTS.map((host) => lab.running(host)));
-      return HOSTS.filter((_, i) => all[i]?.some(({ name, side }) => side === 'docker' && name.startsWith('uploads-')));
+      const names = await Promise.all(HOSTS.map((host) => lab.runningContainers(host)));
+      return HOSTS.filter((_, i) => names[i]?.some((name) => name.startsWith('uploads-')));
     }
 
     async function expectClusterAddress(): Promise<void> {

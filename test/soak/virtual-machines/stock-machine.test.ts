@@ -303,7 +303,7 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
 
   it('stops its peer and containers when the package is purged, and keeps the data', async () => {
     await machine.sh('apt-get purge -y task-org', TIMEOUT_MS);
-    expect(await machine.sh('docker ps -qf label=org.task-org.task')).toBe('');
+    expect(await machine.sh('docker ps -qf name=taskorg-')).toBe('');
     expect(await unitProperty('LoadState')).toBe('not-found');
     expect(await machine.sh("find /etc /opt /usr/bin /usr/lib -maxdepth 4 -name 'task-org*'")).toBe('');
     expect(await machine.sh('ls /var/lib/task-org')).toContain('cluster.json');

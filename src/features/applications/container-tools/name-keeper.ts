@@ -16,8 +16,8 @@ interface Deps extends Pick<FeatureContext, 'driver' | 'clock' | 'log'> {
 }
 
 /**
- * Renames running containers that did not get their name at their start: a predecessor still had it, or an earlier release started
- * them. Call `check` when the tasks or the replicas change.
+ * Renames running containers that did not get their name at their start: a predecessor still had it, or their task got it
+ * later. Call `check` when the tasks or the replicas change.
  */
 export function nameKeeper(deps: Deps): { check(): void; stop(): void } {
   const { clock, log } = deps;
@@ -31,7 +31,7 @@ export function nameKeeper(deps: Deps): { check(): void; stop(): void } {
     const names = new Map<string, string>();
     for (const { taskId, slot, state, handle } of peer.replicas()) {
       const task = peer.state().tasks.get(taskId);
-      const name = task && dockerNameOf(taskAt(task, slot).spec, slot);
+      const name = task && dockerNameOf(taskAt(task, slot).spec);
       if (state === 'running' && name !== undefined) names.set(handle, name);
     }
     return names;

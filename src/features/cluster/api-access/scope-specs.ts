@@ -1,6 +1,6 @@
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { dockerNameOf, hasContainerName } from '#model/container-name.ts';
+import { hasContainerName } from '#model/container-name.ts';
 import { configuresRuntime, isTimeZoneBind } from '#model/host-access.ts';
 import { MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { isUnset } from '#model/json.ts';
@@ -205,7 +205,9 @@ function networkProblem(subject: Subject): ReturnType<Rule> {
 /** The machine's scripts would send their commands and data to the wrong container. */
 function containerNameProblem({ scope, stack, spec: { containerName = '' } }: Subject): ReturnType<Rule> {
   const hasName = (other: TaskSpec): boolean =>
-    dockerNameOf(other, 0) === containerName || hasContainerName(other, containerName);
+    other.containerName === containerName ||
+    `${other.name}-1` === containerName ||
+    hasContainerName(other, containerName);
   const isTaken = specsOf(scope).some((other) => other.stack !== stack && hasName(other));
   return isTaken && `${containerName} is a name of a service outside the stack`;
 }

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import * as fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
 import { readHostScripts, withRealPaths } from '#features/applications/adopt/plan/host-scripts.ts';
-import { adviseScripts } from '#features/applications/adopt/plan/script-advice.ts';
+import { adviseScripts, usesContainer } from '#features/applications/adopt/plan/script-advice.ts';
 
 const subject = {
   name: 'shop',
@@ -84,6 +84,24 @@ it.each([
   'tar cf /b/a.tar /srv/shopping /tmp',
   'cd / && run-parts /etc/cron.daily',
 ])('leaves %s alone', (command) => expect(inCron(command)).toEqual([]));
+
+it.each([
+  ['docker exec -i shop-db-1 pg_dump >dump', true],
+  ['docker cp shop-db-1:/dump /b', true],
+  ['docker logs "$C"', true],
+  ['docker restart shop-db-1', false],
+  ['docker exec shop-db-10 true; echo shop-db-1', false],
+])('%s needs the name of the container: %s', (text, isUsed) => {
+  const line = {
+    file: '/a',
+    number: 1,
+    text,
+    isAtBoot: false,
+    variables: new Map([['C', ['shop-db-1']]]),
+    directories: [],
+  };
+  expect(usesContainer([line], 'shop-db-1')).toBe(isUsed);
+});
 
 it('follows the scripts that jobs run, with their variables, directories and continued lines', () => {
   const found = advise({

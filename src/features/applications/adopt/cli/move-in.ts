@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
+import { dockerNameOf } from '#model/container-name.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { printWarnings, shortId } from '#terminal/output.ts';
 import { type KeptBackup, loadProjectTools, type Prepared } from '#features/applications/compose/client.ts';
@@ -10,7 +11,7 @@ import { allowStack } from '#features/applications/host-access/client.ts';
 import { copyToSecondMachine } from '#features/applications/images/client.ts';
 import { deliverMounts, expectUnused, recordHomes } from '#features/data/project-volumes/client.ts';
 import { keepOwnFiles } from '../docker/container-files.ts';
-import { engine, remember, retireContainers } from '../docker/containers.ts';
+import { engine, freeNames, remember, retireContainers } from '../docker/containers.ts';
 import { isRunning, isServiceOf, listContainers } from '../docker/inventory.ts';
 import { runPreStop } from '../docker/pre-stop.ts';
 import { adoptedDir } from '../moves/directory.ts';
@@ -69,6 +70,10 @@ export async function moveIn(
       )?.spec;
       if (spec?.preStop !== undefined) await runPreStop(id, spec, signal);
     });
+    await freeNames(
+      waves.flat(),
+      plan.prepared.draft.tasks.flatMap(({ spec }) => dockerNameOf(spec) ?? []),
+    );
     copiedAt = await recordOriginals(peer.dataDir, plan, attempt);
     const prepared = await lastCopy(client, plan, data);
     signal.throwIfAborted();

@@ -44,10 +44,7 @@ async function setRestartPolicy(id: string, policy: Docker.HostRestartPolicy): P
   await syncDirectory(join(DockerRootDir, 'containers', id)).catch(ignoreEnoent);
 }
 
-/**
- * Stops the containers wave by wave, and frees their names for the cluster's. Their restart policies are removed first, so that no
- * container returns after a reboot.
- */
+/** Stops the containers wave by wave. Their restart policies are removed first, so that no container returns after a reboot. */
 export async function retireContainers(
   waves: readonly (readonly DockerContainer[])[],
   beforeStop?: (id: string) => Promise<void>,
@@ -63,10 +60,15 @@ export async function retireContainers(
     );
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
-  for (const { id, name } of waves.flat()) await renameIfFree(engineApi(), id, retiredName(name));
 }
 
-/** Undoes a complete or partial `retireContainers`. Returns the engine's refusals, and throws if the engine does not answer. */
+/** Renames those that have one of the names which the cluster's containers are to get. */
+export async function freeNames(containers: readonly DockerContainer[], wanted: readonly string[]): Promise<void> {
+  for (const { id, name } of containers)
+    if (wanted.includes(name)) await renameIfFree(engineApi(), id, retiredName(name));
+}
+
+/** Undoes a complete or partial `retireContainers` and `freeNames`. Returns the engine's refusals, and throws if the engine does not answer. */
 export async function resumeContainers(containers: readonly DockerContainer[]): Promise<string[]> {
   const errors: string[] = [];
   for (const { id, name, restart, wasRunning } of containers) {

@@ -11,6 +11,7 @@ import {
   REMOTE_COPY_VERSION,
   SHARED_FOLDERS_VERSION,
 } from '#core/state/adoptions.ts';
+import { CONTAINER_NAME_VERSION } from '#model/container-name.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { PORT_BINDINGS_VERSION } from '#model/task-network.ts';
 import type { ClusterView } from '#services/api/schemas.ts';
@@ -27,6 +28,7 @@ import { defaultBindings } from '../docker/inspection.ts';
 import { isRunning, nameOf, projectOf, type ServiceContainer, usesNetworkOf } from '../docker/inventory.ts';
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
+import { namesInScripts } from './container-names.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
 import { expectDevices } from './devices.ts';
 import { type EarlierData, earlierData } from './earlier-data.ts';
@@ -164,11 +166,13 @@ export async function planAdoption(
   const bindings = version >= PORT_BINDINGS_VERSION ? bindingsOf(containers, adoption?.choices) : [];
   const usesHome = version >= HOME_VERSION && project.diagnostics.usedVariables.has('HOME');
   const home = usesHome ? found.options.environment.HOME : undefined;
+  const containerNames = version >= CONTAINER_NAME_VERSION ? namesInScripts(project, containers) : [];
   const choices = {
     ...choicesOf(project, fates, volumes, machines[0].canReplicate),
     ...(shared.length > 0 && { folderLinks: shared.map(({ link }) => link) }),
     ...(bindings.length > 0 && { bindings }),
     ...(home && { home }),
+    ...(containerNames.length > 0 && { containerNames }),
     ...(priority && { priority }),
     ...(backups.length > 0 && { backups }),
   };

@@ -15,7 +15,6 @@ import { absentDisks } from '../eject/disks.ts';
 import { takenFrom } from './copies.ts';
 import { flushSetting } from './flushing.ts';
 import { readHostScripts, withRealPaths } from './host-scripts.ts';
-import { COMPOSE } from '../docker/containers.ts';
 import type { Plan } from './plan.ts';
 import { adviseScripts, type ScriptAdvice } from './script-advice.ts';
 
@@ -172,8 +171,7 @@ export async function scriptsOf(plan: Plan, program: string): Promise<ScriptAdvi
     const spec = specs.find((one) => one.service === service);
     if (spec === undefined) return [];
     const given = nameBeforeAdoption(container.Name.slice(1));
-    const slot = Number(container.Config.Labels[`${COMPOSE}container-number`] ?? 1) - 1;
-    return { name: given, service, task: spec.name, keepsName: dockerNameOf(spec, slot) === given };
+    return { name: given, service, task: spec.name, keepsName: dockerNameOf(spec) === given };
   });
   return adviseScripts(await withRealPaths(readHostScripts()), {
     name,

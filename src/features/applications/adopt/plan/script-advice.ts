@@ -82,6 +82,18 @@ export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSub
   });
 }
 
+/** Whether a line reaches this container with a verb such as `exec`, `logs` or `cp`. */
+export const usesContainer = (lines: readonly ScriptLine[], name: string): boolean =>
+  lines
+    .map(withPrograms)
+    .some(({ text, variables }) =>
+      [...text.matchAll(DOCKER)].some(
+        ([, verb = '', rest = '']) =>
+          !CONTROL_VERBS.includes(verb) &&
+          rest.split(/\s+/).some((word) => wordsIn(word.replace(/:.*/, ''), variables).includes(name)),
+      ),
+    );
+
 /** Whether either path is at or below the other. A component of `pattern` may be `*`, or an argument such as `$1`. */
 function overlapsPattern(pattern: string, path: string): boolean {
   const names = path.split('/');

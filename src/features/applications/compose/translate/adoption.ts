@@ -30,6 +30,11 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
     if (service !== undefined && !taken.some((one) => one.split(':')[0] === target))
       service.volumes = [...(service.volumes ?? []), { type: 'volume', target }];
   }
+  for (const { service: name, name: containerName } of choices.containerNames ?? []) {
+    const service = project.allServices.get(name);
+    if (service !== undefined && (service.deploy?.replicas ?? service.scale ?? 1) <= 1)
+      service.container_name ??= containerName;
+  }
   keepLiveBinds(project, choices);
   // A service's choice comes first, because it builds on the project's own setting and not on the choice for all services.
   const backups = (choices.backups ?? []).toSorted((a, b) => Number(!a.service) - Number(!b.service));
