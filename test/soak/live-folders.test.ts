@@ -40,7 +40,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
   /** Only the application's user can read what is dropped. */
   const passThrough = async (name: string): Promise<void> => {
     await eventually('ls inbox; rm outbox/.ready');
-    await sh(`umask 77; echo ${name} >inbox/${name}`);
+    await sh(`cd inbox; umask 77; echo ${name} | setpriv --reuid 33 --regid 33 --clear-groups tee ${name}`);
     await eventually(`grep -x ${name} outbox/${name}`);
   };
 
@@ -65,10 +65,9 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     await sh(`mkdir tools; mkdir -m 777 inbox outbox; echo old >outbox/old; cc -static -o tools/watcher ${WATCHER}`);
     // The project must outlast the power cut of its host.
     await sh('sync . .. compose.yaml tools tools/watcher');
-    await expect(sh('task-org up -d')).rejects.toThrow('task-org allow');
-    await sh('task-org allow $PWD; task-org up -d --wait');
+    await sh('task-org up -d --wait');
     await passThrough('first');
-    expect(await sh('cat outbox/old outbox.before-live-*/old')).toBe('old\nold\n');
+    expect(await sh('cat outbox/old')).toBe('old\n');
   });
 
   it('is not merged into itself by up or restart', async () => {
@@ -108,14 +107,14 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     cluster.fleet.setReachable([1], false);
     await lab.kill(1);
     await lab.start(1);
-    await expect(sh('echo lost >inbox/lost')).rejects.toThrow('Operation not permitted');
+    expect(await sh('ls inbox')).toBe('task-org-not-mounted.txt\n');
     await cluster.revivePeer(1);
     await eventually('grep second outbox/second');
   });
 
-  it('gives errors after down, and has its files again after up', async () => {
-    expect(await sh('task-org down')).toContain('outbox gives errors until the next up');
-    await expect(sh('echo lost >inbox/lost')).rejects.toThrow();
+  it('has its files after down, and after up', async () => {
+    await sh('task-org down');
+    expect(await sh('cat outbox/last')).toBe('last\n');
     await sh('task-org up -d --wait');
     await passThrough('third');
     expect(await sh('ls outbox')).toBe('first\nlast\nold\nsecond\nthird\n');
