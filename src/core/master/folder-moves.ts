@@ -65,7 +65,8 @@ function movesOf(view: View, set: FolderSet): Move[] {
   for (const task of fixed) {
     // No resident is left behind, so the set does not go back and forth between two tasks that are fixed.
     const all = [task, leader, ...residentsOfSet(set)];
-    const to = [lastMachineOf(task), ...state.peers.keys()]
+    const data = dataLocation(state, leader);
+    const to = [...(data.kind === 'replicated' ? data.inSync : []), lastMachineOf(task), ...state.peers.keys()]
       .filter(takesTasks)
       .filter((node) => node !== home && facts.get(node)?.faults === undefined && !state.peers.get(node)?.maintenance)
       .find((node) => !lacksCopyOn(view, task, node) && all.every((one) => suitability(view, one, node) === 'yes'));

@@ -85,7 +85,7 @@ export function essentialTasks(state: ClusterState, set: FolderSet): TaskRecord[
   return residents.filter((task) => needed.has(task));
 }
 
-export interface Tie {
+interface Tie {
   readonly node: NodeId;
   /** As a clause. */
   readonly why: string;

@@ -106,6 +106,14 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       ).toBe('2:7\ncover');
     });
 
+    it('compose run sees the shared folder, whether or not its service runs', async () => {
+      const run = 'task-org compose run --rm -T app cat /config/state /media/downloads/note';
+      expect(await sh('sort', run)).toBe('old\ndocker');
+      expect(await sh('sort', `task-org compose stop >&2; ${run}; task-org compose start >&2`)).toContain(
+        'old\ndocker',
+      );
+    });
+
     it('a new stack mounts the folder with the grant of its path, and its down -v deletes nothing of it', async () => {
       await writeProject('tag', [`${media}/tv/tags:/tags`]);
       expect(await sh('tag', 'task-org up --dry-run || true')).toContain(`${media}/tv/tags`);

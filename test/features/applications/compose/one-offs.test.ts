@@ -141,6 +141,8 @@ describe('a one-off task', () => {
     expect(source(['data'])).toEqual({ group: 'db', usesProposed: false, warnings: [] });
     expect(source(['data'], true).holder).toEqual(DB);
     expect(() => source(['data', 'files'])).toThrow('no deployed task has all the volumes');
+    const user = service('tool', { volumes: [mount('data'), { ...mount('tv'), from: 'tv' }] });
+    expect(findVolumeSource(state, user, undefined, () => false).group).toBe('db');
     start(oneOff('once', { group: 'db' }));
     expectNoOneOffInterrupted(state, plan([DB]));
     expect(() => expectNoOneOffInterrupted(state, plan([{ ...DB, user: 'new' }]))).toThrow('would interrupt once');

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import { type Mount, planMounts, type ServiceMounts } from '#features/data/project-volumes/document.ts';
+import { documentOf } from '#model/task-document-of.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 
 function plan(services: Record<string, string[]>, extra: Partial<ServiceMounts> = {}, directory = '/p') {
@@ -67,4 +68,11 @@ test.each([
   ['volumes[0].subPath', { volumes: [{ name: 'v', path: '/v', subPath: 'a/../..' }] }],
 ])('a task document with a wrong %s is refused', (path, fields) => {
   expect(parseTaskDocument({ name: 'a', image: 'x', ...fields })).toMatchObject({ issues: [{ path }] });
+});
+
+test("a folder task's volume makes its user exclusive without giving it backups, and survives an export", () => {
+  const parsed = parseTaskDocument({ name: 'a', image: 'x', volumes: [{ name: 'v', path: '/v', from: 'tv' }] });
+  if (!parsed.ok) throw new Error(JSON.stringify(parsed.issues));
+  expect([parsed.spec.onPartition, parsed.spec.backup]).toEqual(['stop', undefined]);
+  expect(parseTaskDocument(documentOf(parsed.spec))).toEqual(parsed);
 });

@@ -3,7 +3,7 @@ import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { MEMBER_VOLUMES, type Volume, volumesOf } from '#model/image-volumes.ts';
 import { wholeBackupWarning } from '#model/offsite-only.ts';
-import { holdsVolume, isReproducible, ownDataVolumes } from '#model/task-mounts.ts';
+import { holdsVolume, hostsOf, isReproducible, ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { MAX_IMPORTED_SETS } from '#features/data/backup/core.ts';
 import type { ExportedData } from '#features/data/export/client.ts';
@@ -101,7 +101,7 @@ export function planRestore(
         warnings.push(`the snapshot has no data of ${dataSetOf(name, slot)}, which stays as it is`);
     for (const { slot } of data.filter((one) => one.slot >= replicas))
       warnings.push(`${dataSetOf(name, slot)} is restored, but is used only once ${name} has ${slot + 1} replicas`);
-    const sharing = living.filter(({ spec }) => spec.group === name).map(({ spec }) => spec.name);
+    const sharing = living.filter(({ spec }) => hostsOf(spec).includes(name)).map(({ spec }) => spec.name);
     if (stack === undefined && data.length > 0 && sharing.length > 0)
       warnings.push(`${name} holds the volumes of ${sharing.join(', ')}; all of them are restored`);
   }
