@@ -2,13 +2,12 @@ import { IsIPv4, IsIPv6 } from 'typebox/format';
 import type { FieldIssue } from './errors.ts';
 import { joinPath } from './schema-check.ts';
 import type { TaskDocument } from './task-document-schema.ts';
-import type { TaskSpec } from './task-spec.ts';
+import { MAX_PORTS, type TaskSpec } from './task-spec.ts';
 
 // `ports` of a task document, in Docker's syntax: [[ADDRESS:][HOST]:]CONTAINER[/PROTOCOL]. Ports may be ranges.
 
 type Port = TaskSpec['ports'][number];
 
-const MAX_PORTS = 64;
 const TOO_MANY = `expected at most ${MAX_PORTS} ports, counting each port of a range`;
 const RANGE = String.raw`\d{1,5}(?:-\d{1,5})?`;
 const MAPPING = new RegExp(String.raw`^(?:(?:(\[[^\]]+\]|[^:]*):)?(${RANGE})?:)?(${RANGE})(?:/(tcp|udp))?$`, 'i');

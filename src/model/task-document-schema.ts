@@ -9,6 +9,7 @@ import {
   MAX_WAIT_MS,
   MOUNT_OPTIONS,
   NAME_PATTERN,
+  MAX_PORTS,
 } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
 import { DOMAIN_DOCUMENT_FIELDS } from './task-domains.ts';
@@ -353,7 +354,7 @@ export const TaskDocument = Closed(
     ),
     ...NETWORK_DOCUMENT_FIELDS,
     ...DOMAIN_DOCUMENT_FIELDS,
-    ports: Type.Optional(Type.Array(Port, { maxItems: 64, description: 'Ports to publish.' })),
+    ports: Type.Optional(Type.Array(Port, { maxItems: MAX_PORTS, description: 'Ports to publish.' })),
     volumes: Type.Optional(
       Type.Array(Volume, {
         maxItems: LIMITS.volumesPerTask,

@@ -75,6 +75,9 @@ export const MOUNT_OPTIONS = {
   ),
 };
 
+/** As many as a replica's facts can list. 64 before version 15. */
+export const MAX_PORTS = 256;
+
 export const MountPaths = Type.Array(CONTAINER_SPEC_FIELDS.binds.items.properties.target, {
   minItems: 1,
   maxItems: 64,
@@ -194,7 +197,7 @@ export const TaskSpec = Closed({
   allGpus: Type.Optional(Type.Literal(true)),
   /** Device classes wanted, e.g. `fpga`, as listed by the machine's facts. */
   devices: Type.Array(Str(128), { maxItems: 32 }),
-  ports: Type.Array(PortSpec, { maxItems: 64 }),
+  ports: Type.Array(PortSpec, { maxItems: MAX_PORTS }),
   /** Absent: the default network. */
   networks: Type.Optional(Type.Array(NetworkAttachment, { minItems: 1, maxItems: MAX_NETWORKS })),
   /** Floating LAN address. */

@@ -51,7 +51,7 @@ describe('values as people type them', () => {
 
   it.each([
     ['ports: [90-92:80-81]', 'equal length'],
-    ['ports: [1-65535]', 'at most 64'],
+    ['ports: [1-65535]', 'at most 256'],
     ['ports: [localhost:80:80]', 'IP address'],
     ['autoRemove: true\nrestart: always', 'conflicts'],
     ['autoRemove: true\nvolumes: [d:/d]', 'last backup'],

@@ -16,6 +16,7 @@ it.each([
   ['stop_grace_period: 2h', { stopGraceMs: 7_200_000 }],
   ['healthcheck: {test: ok, interval: 24h, retries: 5000}', { healthCheck: { intervalMs: 86_400_000, retries: 5000 } }],
   ['ports: ["0.0.0.0:80:81", "[::]:80:81"]', { ports: [{ host: 80, container: 81, mode: 'ingress' }] }],
+  ['ports: [50000-50100:50000-50100]', { ports: Array.from({ length: 101 }, (_, i) => ({ host: 50_000 + i })) }],
   [
     'container_name: front',
     { containerName: 'front', networks: [{ name: 'shop_default', aliases: ['front', 'web'] }] },

@@ -11,7 +11,7 @@ export interface PublishedPort {
   readonly host: number;
 }
 
-/** Half of the ports that a task may have. */
+/** Leaves most of a task's ports for its other entries. */
 const MAX_PER_RANGE = 32;
 
 const isIpv6 = (address: string): boolean => address.includes(':');
