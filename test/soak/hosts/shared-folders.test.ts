@@ -141,7 +141,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(missingIn(await eventually('task-org exec sort-app ls /media/downloads', OTHER))).toEqual([]);
       expect(await eventually('task-org exec play-app cat /tv/film /covers/a', OTHER)).toBe('film\ncover');
       await sh('.', "task-org exec sort-app sh -c 'echo new >/config/state; sync /config/state'", OTHER);
-      expect(await lab.findRunning([2, 3], 'nightly')).toEqual([]);
+      for (const host of [2, OTHER]) expect(await sh('.', 'docker ps', host)).not.toContain('nightly');
     });
 
     it("once the machine is back, the tool's next archive has the newest files", async () => {

@@ -18,6 +18,8 @@ it.each<[string, boolean, string[]]>([
   ['/opt/stacks', true, ['vault /d/vault']],
   ['/srv', true, []],
   ['/d/media', false, MEDIA],
+  ['/d/books', false, ['calibre /d/books/calibre:/library']],
+  ['/d/media', true, ['sonarr /d/media/sonarr:/config']],
   ['/d/media', false, [...MEDIA, 'metube /d/media/metube']],
   ['/d/media', false, ['downloads /d/media/downloads']],
   ['/media', false, ['sonarr /media', 'qbittorrent /media/new']],

@@ -20,8 +20,9 @@ export interface PathUse {
   readonly projectDirectory?: string | undefined;
 }
 
-/** Projects are often named after the content that they share. */
-const CONTENT_WORDS = /^(app|books?|data|downloads?|files?|media|movies?|music|photos?|storage|torrents?|tv|usenet)$/;
+/** The usual names of folders that projects share. Projects, and the subfolders that they fill, often have such names too. */
+const LIBRARY_NAME = /^(books?|downloads?|media|movies?|music|photos?|torrents?|tv|usenet)$/i;
+const GENERIC_NAME = /^(app|data|files?|storage)$/;
 const STATE_TARGET = /^\/(config|etc|var\/lib)(\/|$)/;
 /** Backup tools, file servers and editors, which handle whatever they find. */
 const FILE_TOOL =
@@ -35,7 +36,7 @@ export const isBelow = (path: string, folder: string): boolean => path !== folde
 const toWords = (names: readonly string[]): string[] =>
   names
     .map((name) => name.toLowerCase().replace(/[^a-z0-9]/g, ''))
-    .filter((word) => word.length >= MIN_NAME_LENGTH && !CONTENT_WORDS.test(word));
+    .filter((word) => word.length >= MIN_NAME_LENGTH && !LIBRARY_NAME.test(word) && !GENERIC_NAME.test(word));
 
 /** Whether a mount below `folder` holds an application's own files, judging by its name and by where the container has it. */
 function isApplicationFolder(use: PathUse, folder: string): boolean {
@@ -68,7 +69,11 @@ export function isParentOfApplications(folder: string, uses: readonly PathUse[])
   );
   if (isAboveOthers && whole.every(({ service, image }) => FILE_TOOL.test(`${service} ${image}`))) return true;
   const own = inner.filter((path) => uses.some((use) => use.realPath === path && isApplicationFolder(use, folder)));
-  if (own.length > 0 && own.length * 2 >= inner.length) return true;
+  // In a library, a subfolder with an application's name usually has the content that it fetched.
+  const counted = LIBRARY_NAME.test(basename(folder))
+    ? own.filter((path) => uses.some(({ realPath, target = '' }) => realPath === path && STATE_TARGET.test(target)))
+    : own;
+  if (counted.length > 0 && counted.length * 2 >= inner.length) return true;
   // The subfolders of an application's own folder make no parent of it.
   return inner.some((path) => !own.includes(path) && isParentOfApplications(path, uses));
 }
