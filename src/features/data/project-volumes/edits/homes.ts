@@ -98,6 +98,7 @@ export class HomeFolders {
       return;
     this.#adopted.set(volume, bind);
     const scan = await this.#scan(path).catch(() => undefined);
+    if (bindHomes.get(this.#ctx.peer.state(), volume) !== undefined) return;
     if (scan !== undefined && hasDigest(reader.seed, scan.digest)) {
       const home = { folder: this.folderOf(path), deployed: reader.seed, seen: reader.seed };
       const command = recordHomes.create(metaOf(this.#api), { binds: [{ volume, home }], isFirst: true });
