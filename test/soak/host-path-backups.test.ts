@@ -71,7 +71,7 @@ async function write(note: string): Promise<void> {
 
 const hostsRunning = async (task: string): Promise<number[]> => {
   const up = HOSTS.filter((host) => lab.isUp(host));
-  const ids = await Promise.all(up.map((host) => shell(host, `docker ps -q -f name=taskorg-${task}-`)));
+  const ids = await Promise.all(up.map((host) => shell(host, `docker ps -q -f label=org.task-org.name=${task}`)));
   return up.filter((_, i) => ids[i] !== '');
 };
 
@@ -122,6 +122,18 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     expect(await taskOrg(1, ['what-if', 'node3'])).toMatch(/notes-app.*in a backup/);
   });
 
+  it('shows one instant of a folder that is written all the time', async () => {
+    const count = 'i=0; while :; do i=$((i+1)); echo $i >>/data/a; echo $i >>/data/z; done';
+    await up('busy', { app: { ...idle(`${ROOT}/busy:/data`), command: ['sh', '-c', count.replaceAll('$', '$$$$')] } });
+    const set = await setOf(`${ROOT}/busy`);
+    await succeed(1, ['volume', 'cp', `${set}:/.`, '/var/lib/busy']);
+    const [first = 0, second = 0] = (await shell(1, 'tail -qn1 /var/lib/busy/[az]')).split('\n').map(Number);
+    expect(second).toBeGreaterThan(0);
+    expect([0, 1]).toContain(first - second);
+    await succeed(1, ['rm', 'busy-app']);
+    await succeed(1, ['volume', 'rm', set, '--yes']);
+  });
+
   it('puts files back only on request, with the command that it names', async () => {
     const set = await setOf(NOTES);
     await shell(3, `echo sour >${NOTES}/milk; rm ${NOTES}/first`);
@@ -137,6 +149,11 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     await up('large', { fits: idle(`${ROOT}/fits:/data`), huge: idle(`${ROOT}/huge:/data`) });
     const [backup] = await listed<BackupView>('backup', 'ls', await setOf(`${ROOT}/fits`));
     expect(backup?.holders).toEqual(['node1', 'node2']);
+    await shell(3, `echo later >${ROOT}/fits/b`);
+    await succeed(1, ['backup', 'now', backup?.set ?? '']);
+    await succeed(1, ['backup', 'verify', backup?.set ?? '']);
+    await succeed(2, ['volume', 'cp', 'large-fits:/data', '/var/lib/fits']);
+    expect(await shell(2, 'cd /var/lib/fits; md5sum a b; rm a')).toBe(await shell(3, `cd ${ROOT}/fits; md5sum a b`));
     await expect.poll(() => taskOrg(1, ['status']), POLL).toMatch(/huge on node3 is in no backup: no machine has room/);
     await succeed(1, ['backup', 'policy', 'large-huge', 'off']);
     await expect.poll(() => taskOrg(1, ['status']), POLL).toMatch(/at risk in 0 of 3.*1 task with backup: off/s);
@@ -170,8 +187,8 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     await expect.poll(() => taskOrg(1, ['why', 'player-app']), POLL).toMatch(/onNodeLoss: wait|waits for node3/);
     expect(await hostsRunning('player-app')).toEqual([]);
 
-    const fromTarget = ['--from', TARGET, '--key-file', '/var/lib/usb.key'];
-    await succeed(1, ['offsite', 'cp', 'notes-app:/data', '/var/lib/from-offsite', ...fromTarget]);
+    const key = ['--key-file', '/var/lib/usb.key'];
+    await succeed(1, ['offsite', 'cp', TARGET, 'notes-app:/data', '/var/lib/from-offsite', ...key]);
     expect(await shell(1, 'cd /var/lib/from-offsite; cat milk eggs')).toBe('milk\neggs\n');
     expect(await succeed(1, ['volume', 'files', `${set}:/.`, '--offsite'])).toContain('eggs');
 

@@ -114,7 +114,9 @@ const HostPathView = Type.Object({
   data: TaskDataView,
 });
 export type HostPathView = Static<typeof HostPathView>;
-const HostPathBackups = Type.Optional(Type.Array(HostPathView, { description: 'the host paths in which it has data' }));
+export const HostPathBackups = Type.Optional(
+  Type.Array(HostPathView, { description: 'the host paths in which it has data' }),
+);
 
 export const ReplicationView = Type.Object({
   state: Type.String({ description: 'starting | in-sync | catching-up | degraded' }),
@@ -425,10 +427,4 @@ export const MACHINE_LOSS_FIELDS = {
   isTiedToMachine: Type.Optional(
     Type.Boolean({ description: "it uses its machine's devices, Docker or address, and waits for it" }),
   ),
-};
-
-/** What `why` says about a task's backups. */
-export const BACKUP_REASONS = {
-  backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
-  hostPathBackups: HostPathBackups,
 };

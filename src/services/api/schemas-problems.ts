@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { HostPathBackups } from './schemas-data.ts';
 import { RunningCopy, StackCheckView } from '#model/copy-views.ts';
 import { OffsiteProblems } from '#model/offsite-views.ts';
 import { OperationView } from '#model/operations.ts';
@@ -44,4 +45,10 @@ export const PROBLEM_FIELDS = {
   tieBreaker: Type.Optional(TieBreakerView),
   offsiteProblems: OffsiteProblems,
   certificateProblems: Type.Optional(Type.Array(CertificateProblem, { description: 'absent if there are none' })),
+};
+
+/** What `why` says about a task's backups. */
+export const BACKUP_REASONS = {
+  backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
+  hostPathBackups: HostPathBackups,
 };

@@ -4,7 +4,6 @@ import { LastOutput } from '#model/last-output.ts';
 import { OffsiteCopyView } from '#model/offsite-views.ts';
 import { OUTAGE_PHASES } from '#model/outage.ts';
 import {
-  BACKUP_REASONS,
   MACHINE_LOSS_FIELDS,
   Nullable,
   OnlyCopiesView,
@@ -12,7 +11,7 @@ import {
   RestoreReportView,
   TaskDataView,
 } from './schemas-data.ts';
-import { PROBLEM_FIELDS } from './schemas-problems.ts';
+import { BACKUP_REASONS, PROBLEM_FIELDS } from './schemas-problems.ts';
 import { CopyOfField } from '#model/copy-views.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
