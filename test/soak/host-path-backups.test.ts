@@ -130,7 +130,7 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     const [first = 0, second = 0] = (await shell(1, 'tail -qn1 /var/lib/busy/[az]')).split('\n').map(Number);
     expect(second).toBeGreaterThan(0);
     expect([0, 1]).toContain(first - second);
-    await succeed(1, ['rm', 'busy-app']);
+    await succeed(1, ['rm', '-f', 'busy-app']);
     await succeed(1, ['volume', 'rm', set, '--yes']);
   });
 
@@ -151,7 +151,7 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     expect(backup?.holders).toEqual(['node1', 'node2']);
     await shell(3, `echo later >${ROOT}/fits/b`);
     await succeed(1, ['backup', 'now', backup?.set ?? '']);
-    await succeed(1, ['backup', 'verify', backup?.set ?? '']);
+    expect(await taskOrg(1, ['backup', 'verify', backup?.set ?? ''])).toContain('ok (restore only)');
     await succeed(2, ['volume', 'cp', 'large-fits:/data', '/var/lib/fits']);
     expect(await shell(2, 'cd /var/lib/fits; md5sum a b; rm a')).toBe(await shell(3, `cd ${ROOT}/fits; md5sum a b`));
     await expect.poll(() => taskOrg(1, ['status']), POLL).toMatch(/huge on node3 is in no backup: no machine has room/);
@@ -192,7 +192,7 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     expect(await shell(1, 'cd /var/lib/from-offsite; cat milk eggs')).toBe('milk\neggs\n');
     expect(await succeed(1, ['volume', 'files', `${set}:/.`, '--offsite'])).toContain('eggs');
 
-    await succeed(1, ['node', 'rm', 'node3', '--yes']);
+    await succeed(1, ['node', 'rm', '--force', 'node3', '--yes']);
     await expect.poll(() => taskOrg(1, ['why', 'notes-app']), POLL).toContain('whose files are in a backup');
     expect(await hostsRunning('notes-app')).toEqual([]);
     await succeed(1, ['stop', 'notes-app']);

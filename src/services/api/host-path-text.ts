@@ -8,7 +8,7 @@ export const isOnlyThere = ({ isOff, data }: HostPathView): boolean =>
 
 /** For the files of a machine that is lost. The task is stopped first, or it would start as soon as one file is there. */
 export const describeRecoveryOf = (task: string, { node, next }: HostPathView): string =>
-  `if ${node} is gone for good: task-org stop ${task}; task-org node rm ${node}; then on another machine: ${next}; task-org start ${task}`;
+  `if ${node} is gone for good: task-org stop ${task}; task-org node rm --force ${node}; then on another machine: ${next}; task-org start ${task}`;
 
 export function describeHostPath(task: string, view: HostPathView): string {
   const { path, node, set, isOff, isAway, next, data } = view;

@@ -10,7 +10,8 @@ import { type Leased, type LeaseRequest, MAX_LEASE_MS } from '../transfer/chunk-
 import { PIN_MS } from '../transfer/chunk-streams.ts';
 import type { LargeSnapshots } from './large-types.ts';
 import type { SnapshotLeases } from './snapshot-leases.ts';
-import { type SpaceKeeper, spareBytesOf } from './space-keeper.ts';
+import type { SpaceKeeper } from './space-keeper.ts';
+import { SpareSpace } from './spare-space.ts';
 import type { BlobDeps } from './types.ts';
 
 // Transfers the large snapshots of data sets at a cost that follows their change. ../README.md says why no chunk can be collected
@@ -30,15 +31,7 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases, spa
   /** By key, machine and sender. */
   const unreleased = new Set<string>();
   const senderOf = (isRepair = false): string => (isRepair ? `${peer.self} repair` : peer.self);
-
-  async function expectSpare(bytes: number, signal: AbortSignal): Promise<void> {
-    const spareBytes = spareBytesOf(await store.usage(signal));
-    if (spareBytes <= Math.max(0, bytes))
-      throw new TaskOrgError('too_large', `it can spare ${formatBytes(spareBytes)}`, {
-        retryable: true,
-        hint: ROOM_HINT,
-      });
-  }
+  const spare = new SpareSpace(store, clock);
 
   exchange.serveLeases(async ({ key, sender, root, base, needBytes, forMs }, signal) => {
     const isStored = base !== null && (await store.has([base], 0, signal))[0] === true;
@@ -46,7 +39,8 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases, spa
     if (isHostPathSet(key)) {
       // It may have grown by any amount, so each new backup of it asks again.
       const heldBytes = isStored ? (backupOf(setOf(key), base)?.sizeBytes ?? 0) : isKnown ? needBytes : 0;
-      if (forMs > 0 && (!isKnown || root === null)) await expectSpare(needBytes - heldBytes, signal);
+      if (forMs === 0) spare.release(key);
+      else if (!isKnown || root === null) await spare.reserve(key, needBytes - heldBytes, signal);
     } else if (!isKnown && forMs > 0) {
       await space.makeRoom({ use: 'backup', bytes: needBytes }, signal);
       const { availableBytes } = await store.usage(signal);
@@ -115,7 +109,9 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases, spa
     lease: (to, key, root, needBytes, signal) =>
       request(to, { key, sender: peer.self, root, base: baseAt(key, to), needBytes }, signal),
     push,
+    reserveHere: (key, bytes, signal) => spare.reserve(key, bytes, signal),
     release: (key, holders, isRepair) => {
+      spare.release(key);
       const ended = { key, sender: senderOf(isRepair), root: null, base: null, needBytes: 0, forMs: 0 };
       for (const to of holders)
         if (unreleased.delete(`${key} ${to} ${ended.sender}`))

@@ -30,6 +30,8 @@ export interface LargeSnapshots {
   lease(to: NodeId, key: string, root: ChunkId | null, needBytes: number, signal: AbortSignal): Promise<Leased>;
   /** Makes the snapshot complete on that machine, which keeps it for a day or until `release`. */
   push(snapshot: LargePush, to: NodeId, signal: AbortSignal): Promise<void>;
+  /** Reserves spare space of this machine for the backup of a host path, until `release`. Throws too_large. */
+  reserveHere(key: string, bytes: number, signal: AbortSignal): Promise<void>;
   /** Call once the records name these machines as holders. A failure only delays the collection. */
   release(key: string, holders: readonly NodeId[], isRepair?: boolean): void;
   /** Keeps a snapshot on this machine while `work` runs, and for `afterMs` more. */

@@ -93,13 +93,6 @@ export function plannedBackupRoom(store: ChunkUsage, { reclaimableBytes, storeBy
   return Math.max(0, Math.min(freeBytes + reclaimableBytes - ballastBytes, quotaBytes - usedBytes + storeBytes));
 }
 
-/** Histories are thinned when a fifth of the store's capacity is left. This keeps well clear of that. */
-const UNSPARED_SHARE = 0.3;
-
-/** What the backups of host paths may take. Nothing gives way to them, since they can be of any size and are taken unasked. */
-export const spareBytesOf = ({ usedBytes, availableBytes }: ChunkUsage): number =>
-  Math.max(0, Math.floor(availableBytes - UNSPARED_SHARE * (usedBytes + availableBytes)));
-
 export class SpaceKeeper {
   readonly #deps: Dependencies;
   readonly #sources: SpaceSource[] = [];

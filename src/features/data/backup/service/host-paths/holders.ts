@@ -6,7 +6,6 @@ import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isThere } from '#services/api/task-data.ts';
-import { spareBytesOf } from '#storage/blobs/space-keeper.ts';
 import { type BackupContext, newestOf } from '../context.ts';
 
 // Chooses where the backup of a host path is stored. It only ever gets spare space, so nothing gives way to it.
@@ -34,9 +33,13 @@ export async function chooseReceivers(
   const newest = newestOf(ctx, set);
   const heldBytes = newest?.holders.includes(peer.self) ? newest.sizeBytes : 0;
   const isResumed = blobs.checkpointHolders(set).includes(peer.self);
-  const spareBytes = spareBytesOf(await blobs.usage(signal));
-  const fitsHere = spareBytes > (isResumed ? 0 : Math.max(0, sizeBytes - heldBytes));
-  if (fitsHere && (isResumed || !blobs.large.isLarge(sizeBytes))) return undefined;
+  /** Resolves with the reason if this machine has no room. */
+  const reserveHere = (): Promise<string | undefined> =>
+    blobs.large.reserveHere(set, isResumed ? 0 : sizeBytes - heldBytes, signal).then(
+      () => undefined,
+      (error: Error) => `${peerName(state, peer.self)}: ${error.message}`,
+    );
+  if ((isResumed || !blobs.large.isLarge(sizeBytes)) && (await reserveHere()) === undefined) return undefined;
 
   const candidates = storeCandidates(state, peer.facts(), isThere(peer), set);
   const ranked = holdersFor(set, candidates, Number.POSITIVE_INFINITY, new Set([peer.self]));
@@ -62,7 +65,8 @@ export async function chooseReceivers(
   await ask(ranked.filter((id) => !known.has(id)));
   signal.throwIfAborted();
   if (accepted.size > 0) return accepted;
-  if (fitsHere) return undefined;
-  reasons.push(`${peerName(state, peer.self)}: it can spare ${formatBytes(spareBytes)}`);
+  const refusal = await reserveHere();
+  if (refusal === undefined) return undefined;
+  reasons.push(refusal);
   throw new TaskOrgError('too_large', `no machine has room for ${formatBytes(sizeBytes)} (${reasons.join('; ')})`);
 }
