@@ -53,7 +53,7 @@ export function hostPathBehind(
 /** Copies a backup's files to their path. It runs on the machine that is to have them. */
 export function copyBackCommand(set: DataSetId, path: string, isFile = false): string {
   const from = `${partsOfDataSet(set).taskName}:/${isFile ? posix.basename(path) : '.'}`;
-  return `sudo task-org volume cp -a ${quoteWord(from)} ${quoteWord(path)}`;
+  return `sudo mkdir -p ${quoteWord(posix.dirname(path))} && sudo task-org volume cp -a ${quoteWord(from)} ${quoteWord(path)}`;
 }
 
 /** In the data set of a host path, `/` is the top of its files. Any other data set's path stays as it is. */

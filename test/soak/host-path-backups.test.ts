@@ -183,7 +183,9 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     await lab.kill(3);
 
     await expect.poll(() => taskOrg(1, ['status']), POLL).toContain('machine node3: dead');
-    expect(await taskOrg(1, ['why', 'notes-app'])).toContain(`volume cp -a ${set.slice(0, -2)}:/. ${NOTES}`);
+    const advice = await taskOrg(1, ['why', 'notes-app']);
+    const commands = [...advice.matchAll(/on another machine: ([^;]+);/g)].map(([, command = '']) => command);
+    expect(commands).toHaveLength(2);
     await expect.poll(() => taskOrg(1, ['why', 'player-app']), POLL).toMatch(/onNodeLoss: wait|waits for node3/);
     expect(await hostsRunning('player-app')).toEqual([]);
 
@@ -196,8 +198,8 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     await expect.poll(() => taskOrg(1, ['why', 'notes-app']), POLL).toContain('whose files are in a backup');
     expect(await hostsRunning('notes-app')).toEqual([]);
     await succeed(1, ['stop', 'notes-app']);
-    await succeed(2, ['volume', 'cp', '-a', `${set}:/.`, NOTES]);
-    await succeed(2, ['volume', 'cp', '-a', `${await setOf(`${ROOT}/app.ini`)}:/app.ini`, `${ROOT}/app.ini`]);
+    for (const command of commands)
+      await shell(2, command.replace('sudo task-org', program().join(' ')).replace('sudo ', ''));
     await succeed(1, ['start', 'notes-app']);
     await expect.poll(() => hostsRunning('notes-app'), POLL).toEqual([2]);
     const [container] = await lab.findRunning([2], 'notes-app');
