@@ -300,3 +300,12 @@ it.each([
   const options = { cwd: '/shop', environment: { HOME: '/root' }, readFile };
   expect((await withEarlierHome(options, containers)).environment.HOME).toBe(home);
 });
+
+it('says why a service uses the live folder instead of a shared volume', () => {
+  const text = "services: {tv: {image: a, devices: [/dev/dri], volumes: ['/mnt/media/tv:/tv:ro']}}";
+  const folderLinks = [{ source: '/mnt/media', folder: 'folder-media', hostPath: '/mnt/media', subPath: '' }];
+  const specs = translateProject({ ...load(text), folderLinks }).tasks.map(({ spec }) => spec);
+  expect(waitingServices(specs, ['/mnt/media'])).toEqual([
+    { service: 'tv', reason: 'it uses /mnt/media/tv as a live folder, since it has a device' },
+  ]);
+});

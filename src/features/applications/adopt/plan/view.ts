@@ -56,7 +56,10 @@ export async function viewPlan(plan: Plan, program: string) {
     mounts: [...plan.fates.map((fate) => viewBind(plan, fate)), ...viewVolumes(plan), ...viewFolders(plan)],
     ...(priority !== 0 && { priority }),
     ...(plan.choices.priority && plan.choices.priority !== priority && { overriddenPriority: plan.choices.priority }),
-    waiting: waitingServices(prepared.draft.tasks.map(({ spec }) => spec)),
+    waiting: waitingServices(
+      prepared.draft.tasks.map(({ spec }) => spec),
+      plan.folders.map(({ path }) => path),
+    ),
     downtimeSeconds: isRunning ? Math.ceil((STOP_AND_START_MS + estimateLastPassMs(sizes)) / 1000) : 0,
     memoryBytes: needOfTasks(plan.needs).memoryBytes,
     ...spaceOf(plan),

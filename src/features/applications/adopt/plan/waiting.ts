@@ -1,4 +1,5 @@
 import { pinningPaths } from '#core/state/host-pins.ts';
+import { isWithin } from '#model/host-access.ts';
 import { namedMachine } from '#model/host-paths.ts';
 import { keptTieOf, machineTieOf } from '#model/machine-ties.ts';
 import { isSocketBind, preferringView } from '#model/task-socket-view.ts';
@@ -16,14 +17,20 @@ export function withTiesTo(machine: string, prepared: Prepared): Prepared {
   return { ...prepared, draft: { ...prepared.draft, tasks }, request };
 }
 
-/** The services that wait for their machine instead of failing over, each with the reason. */
-export function waitingServices(specs: readonly TaskSpec[]): { service: string; reason: string }[] {
+/** The services that wait for their machine instead of failing over, each with the reason. `folders` are shared folders' paths. */
+export function waitingServices(
+  specs: readonly TaskSpec[],
+  folders: readonly string[] = [],
+): { service: string; reason: string }[] {
   const waiting = specs.filter((spec) => (spec.onNodeLoss === 'wait' || namedMachine(spec)) && spec.mode !== 'global');
   const ownReason = (spec: TaskSpec): string =>
     pinningPaths(spec)
-      .map((source) =>
-        isSocketBind({ source }) ? "it controls this machine's Docker" : `${source} stays on this machine`,
-      )
+      .map((source) => {
+        if (isSocketBind({ source })) return "it controls this machine's Docker";
+        return folders.some((folder) => isWithin(source, folder))
+          ? `it uses ${source} as a live folder, since it ${spec.devices.length > 0 ? 'has a device' : 'cannot follow the others'}`
+          : `${source} stays on this machine`;
+      })
       .join('; ') ||
     (namedMachine(spec) === undefined
       ? 'it has onNodeLoss: wait'
