@@ -146,7 +146,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     project = 'adopted';
     await define({ volumes: ['./consume:/consume'] });
     await sh('mkdir consume; echo a >consume/a; docker compose up -d');
-    expect(await sh('task-org adopt --dry-run')).toContain('--storage app:/consume=live');
+    expect(await sh('task-org adopt --dry-run')).toContain('./consume: goes on showing the present files');
     await sh('task-org adopt --yes --storage app:/consume=live; echo b >consume/b');
     expect(await sh('task-org exec adopted-app cat /consume/a /consume/b')).toBe('a\nb\n');
     expect(await sh('task-org up -d')).not.toContain('warning');
@@ -168,7 +168,8 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     project = 'renamed';
     await define({ volumes: ['./in:/in'], 'x-task-org': { mounts: { '/in': 'live' } } });
     await sh('task-org allow $PWD/in; task-org up -d; echo a >in/a; task-org down; sed -i s/app/web/ compose.yaml');
-    expect(await sh('task-org up -d; cat in/a')).toMatch(/renamed-web:\/in\na\n$/);
+    expect(await sh('task-org up -d; cat in/a')).toMatch(/\na\n$/);
+    expect(await sh('task-org volume mounts')).toContain('renamed-web:/in');
     await sh('task-org uninstall --yes; echo b >in/b; rm -r in');
   });
 });
