@@ -153,7 +153,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     await sh(
       'task-org backup now adopted-app; task-org adopt --remove-originals --yes; task-org volume unmount consume; task-org up -d; echo c >consume/c',
     );
-    expect(await sh('task-org eject --yes')).toContain('Docker gets its files');
+    expect(await sh('task-org eject --yes')).toContain(`write ${lab.homeInside}/adopted/consume`);
     expect(await sh('echo d >consume/d; docker compose exec -T app ls /consume')).toBe('a\nb\nc\nd\n');
   });
 
