@@ -73,7 +73,8 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('synchronized folders', { timeo
   });
 
   it('starts a stopped service with the edits made meanwhile', async () => {
-    await sh('task-org compose stop; echo third >settings; task-org compose start');
+    const said = await sh('task-org compose stop 2>&1; echo third >settings; task-org compose start 2>&1');
+    expect(said).not.toContain('does not agree');
     await eventually('grep -x third work/started');
     await sh('task-org down; echo fourth >settings; task-org up -d --wait');
     await eventually('grep -x fourth work/started');

@@ -108,6 +108,7 @@ async function start(
   const takesEdits = !(await isCopyStack(client, name));
   if (takesEdits) await warnOfOtherEdits(client, options);
   const edits = takesEdits ? await uploadEditedBinds(client, options, verb, services, noDeps) : undefined;
+  await flushOrWarn(client, { stack: name });
   const tasks = await change(client, name, verb, { services, timeout, noDeps, binds: edits?.binds });
   await waitForStack(client, name, tasks, { healthy: wait, timeoutMs: waitTimeout ? waitTimeout * 1000 : undefined });
   await edits?.report();

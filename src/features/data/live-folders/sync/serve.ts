@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { ByteStream } from '#ports/transport.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { openSource, type Source, type SourceDeps } from '../service/source.ts';
@@ -88,9 +88,14 @@ export async function serveVolumes(
       const { config, allowChange } = await untilActive(id);
       const isChange = !READING.includes(operation);
       if (isChange && config.isReadOnly) throw new TaskOrgError('refused', 'its volume is read-only');
-      if (isChange) await allowChange?.();
+      // A refusal is about the volume and not about this file, so the whole pass is tried again.
+      const permit = (): Promise<void> | undefined =>
+        allowChange?.().catch((cause: unknown) => {
+          throw new TaskOrgError('unreachable', toTaskOrgError(cause).message, { cause });
+        });
+      if (isChange) await permit();
       const answer = await child.call('operate', { id: sessions.get(id)?.treeId ?? 0, operation, request });
-      if (isChange) await allowChange?.();
+      if (isChange) await permit();
       await untilActive(id);
       return answer;
     },

@@ -27,7 +27,7 @@ import type { ProcessUser, SyncProcess } from './sync-process.ts';
 const RESTART_MS = 1000;
 const RETRY_MS = 250;
 /** How long a flush tries to reach a volume, and how long it may take in all. `up` also waits for a service's start. */
-const FLUSH_MS = { reach: 5_000, reachForUp: 60_000, total: 300_000 };
+const FLUSH_MS = { reach: 20_000, reachForUp: 60_000, total: 300_000 };
 /** A restart or a failover takes less. */
 const REPORT_AFTER_MS = 60_000;
 
@@ -119,16 +119,18 @@ export class SyncedFolders {
 
   async #flush(stack: string, fill: boolean): Promise<TaskOrgError[]> {
     const { clock } = this.#deps.api;
-    const until = clock.mono() + (fill ? FLUSH_MS.reachForUp : FLUSH_MS.reach);
-    const retryIf = (error: unknown): boolean => hasCode(error, 'unreachable') && clock.mono() < until;
+    const startedAt = clock.mono();
+    // Commands do not wait anew for a volume that has been out of reach for a while.
+    const retryIf = (since: number) => (error: unknown) =>
+      hasCode(error, 'unreachable') && clock.mono() < (fill ? startedAt + FLUSH_MS.reachForUp : since + FLUSH_MS.reach);
     const flush = async (directory: string): Promise<void> => {
       if (!this.#entries.has(directory)) return;
       if (this.#child === undefined) throw new TaskOrgError('unreachable', 'the sync process has ended');
       await unlessAborted(this.#child.call('flush', { directory, fill }), AbortSignal.timeout(FLUSH_MS.total));
     };
     const folders = [...this.#entries.values()].filter(({ folder }) => folder.stack === stack);
-    const results = folders.map(({ folder: { directory } }) =>
-      retry(() => flush(directory), { pauseMs: RETRY_MS, retryIf }).then(
+    const results = folders.map(({ folder: { directory }, problemSince = startedAt }) =>
+      retry(() => flush(directory), { pauseMs: RETRY_MS, retryIf: retryIf(problemSince) }).then(
         () => [],
         (cause: unknown) => {
           const { code, message } = toTaskOrgError(cause);
