@@ -126,7 +126,8 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
     it('a clone changes a variable without a warning, and drops none without being asked', async () => {
       const plain = { 'site/compose.yaml': site(8202, { environment: { TOKEN: '$TOKEN' } }) };
       write({ ...plain, 'site/.env': 'TOKEN=first' });
-      await home.must(UPDATE, 'site');
+      // These Compose files differ from git's.
+      await home.must(`${UPDATE} --yes`, 'site');
       await push({ 'site/compose.yaml': site(8202, { environment: { TOKEN: '$TOKEN', MORE: '1' } }) }, 'site');
       const token = async () => (await home.must('exec site-web sh -c', '', 'echo $TOKEN')).trim();
       rmSync(join(home.server.work, 'site/.env'));

@@ -32,7 +32,6 @@ export {
   anonymousVolume,
   baseSeed,
   bindVolume,
-  hasDigest,
   importSeed,
   isAdoptedSeed,
   isBindVolume,

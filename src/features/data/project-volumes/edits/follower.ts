@@ -26,7 +26,7 @@ export type EditPlan =
   | { readonly kind: 'withheld'; readonly reason: string }
   | { readonly kind: 'edit'; readonly deletes: number; deliver(): Promise<void> };
 
-export interface FollowerDeps {
+interface FollowerDeps {
   readonly clock: Clock;
   /** Why the folder must not be touched now. */
   obstacle(): string | undefined;
