@@ -91,7 +91,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     const linked = adoption?.choices?.folderLinks?.map(({ folder }) => folder) ?? [];
     const old = await findOldContainers(project, peer.id);
     const planned = await planEject(client, project, flags, taken, peer.dataDir);
-    const shared = await planSharedFolders(client, project);
+    const shared = await planSharedFolders(client, project, peer.id);
     const moves = await movesAway(client, name, planned.givenUp, peer.name);
     const plan = {
       ...planned,

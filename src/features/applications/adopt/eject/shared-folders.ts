@@ -31,7 +31,7 @@ async function directoryOf(client: ApiClient, { name, path, dockerVolume }: Know
  * Throws unless Docker will find the present files of the project's shared folders. Returns those folders, and a function that mounts
  * the ones that this machine lacks.
  */
-export async function planSharedFolders(client: ApiClient, project: Project) {
+export async function planSharedFolders(client: ApiClient, project: Project, self: string) {
   const { sortMounts } = await loadProjectTools();
   const uses = [...sortMounts(project)].flatMap(([service, { folders }]) =>
     folders.map(({ from, path, subPath = '' }) => ({
@@ -52,7 +52,8 @@ export async function planSharedFolders(client: ApiClient, project: Project) {
           hint: `make it a symbolic link to ${join(directory, inner)}, or eject in the folder that was adopted`,
         });
     if (isMounted) continue;
-    if (await hasContent(directory))
+    // On the folder's own machine such files are leftovers, which the mount moves beside it and names.
+    if (folder.node !== self && (await hasContent(directory)))
       throw new TaskOrgError('refused', `${directory} has other files here than the shared folder ${name}`, {
         hint: 'move them away, or eject on the machine that the project was adopted from',
       });
