@@ -39,6 +39,8 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('synchronized folders', { timeo
       restart: 'always',
       volumes: ['./dist:/www', './work:/work', './settings:/settings', './db:/db'],
       deploy: { placement: { constraints: ['node.hostname != node1'] } },
+      // Only a replicated volume can be edited while its service is stopped.
+      'x-task-org': { replication: 'sync' },
     };
     await sh(`echo '${JSON.stringify({ services: { app: service } })}' >compose.yaml
       mkdir dist work db; echo 1 >dist/index; echo 1 >dist/withdrawn; echo first >settings; task-org up -d --wait`);
