@@ -9,10 +9,15 @@ import type { StackDraft } from '../translate/stack.ts';
 // service is created.
 
 /** `isAtHome` says that this machine's peer keeps the binds true. */
-export function printNotices(draft: StackDraft, steps: DeployView['steps'], isAtHome: boolean): void {
+export function printNotices(
+  directory: string,
+  draft: StackDraft,
+  steps: DeployView['steps'],
+  isAtHome: boolean,
+): void {
   const created = steps.flatMap(({ task, action }) => (action === 'create' ? task : []));
   const copies = draft.holdings.flatMap(({ task, path }) =>
-    path === undefined || isAtHome || !created.includes(task) ? [] : relative('.', path) || '.',
+    path === undefined || isAtHome || !created.includes(task) ? [] : relative(directory, path) || '.',
   );
   const ofCopies = `${[...new Set(copies)].sort().join(', ')}: copied, not mounted live; up or restart delivers edits, and nothing is written back`;
   for (const text of [...(copies.length > 0 ? [ofCopies] : []), ...describeNotices(draft, created)])

@@ -95,7 +95,7 @@ export async function up(
     const plan = await preview().catch((error: unknown) =>
       flags.check ? Promise.reject(error) : offlinePlan(error, project, draft),
     );
-    printNotices(draft, plan.steps, isAtHome);
+    printNotices(project.directory, draft, plan.steps, isAtHome);
     const { view, leavesData } = await findData(plan);
     // A dry run works without a peer, with an earlier release, and with a limited token.
     const allowLists = await allowNeeds(client, draft.tasks).catch(() => undefined);
@@ -159,7 +159,7 @@ export async function up(
     note(
       `${service} keeps its image, but its tag names another; to switch, run compose update, or add --pull always or --build`,
     );
-  printNotices(draft, result.steps, isAtHome);
+  printNotices(project.directory, draft, result.steps, isAtHome);
   if (flags.format === 'json') print(JSON.stringify({ ...result, ...existing.view, binds: binds.view }));
   else
     for (const step of result.steps)
