@@ -85,8 +85,8 @@ const MACHINE_PATH = new RegExp(
   ].join('|')})`,
 );
 
-/** The operating system creates these, but what is in them is the user's. */
-const USER_DIRECTORY = /^\/(home|media|mnt|opt|root|srv)$/;
+/** The operating system or Docker creates these, but what is in them is the user's. */
+const USER_DIRECTORY = /^\/(home|media|mnt|opt|root|srv|var\/lib\/docker\/volumes(\/.+)?)$/;
 
 export const isOperatingSystemPath = (path: string): boolean => MACHINE_PATH.test(path);
 

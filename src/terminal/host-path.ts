@@ -2,7 +2,8 @@ import { posix } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
-import { hostPathBehind, isHostPathSet } from '#model/host-path-backups.ts';
+import { isHostPathSet } from '#model/host-path-backups.ts';
+import { hostPathBehind } from '#model/host-path-behind.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { TaskDetail } from '#services/api/schemas.ts';
 

@@ -59,9 +59,9 @@ export function isInUse(state: ClusterState, hostPath: HostPathRecord): boolean 
   const covers = ({ node, path }: HostPathUse): boolean =>
     node === hostPath.node &&
     (path === hostPath.path || (hostPath.path === hostPath.mountPoint && isWithin(hostPath.path, path)));
-  return state.tasks
-    .values()
-    .some((task) => hostPathUses(state, task).some(covers) && !isBackupRefused(state, task.spec));
+  return [...state.tasks.values()].some(
+    (task) => hostPathUses(state, task).some(covers) && !isBackupRefused(state, task.spec),
+  );
 }
 
 /** Those that hold data, or may. The data sets of inner paths are included, because the outer one's backups leave them out. */

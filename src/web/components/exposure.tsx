@@ -27,8 +27,9 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   // Anything worse in its volumes comes first.
   if (onHost && (!data || taskLosesNothing(task))) {
     const { error, overdue, recoveryPointAt } = onHost.data;
-    const text = `last ${age(recoveryPointAt)} of writes in ${onHost.path}${error && `: ${error}`}`;
-    return { tone: error || overdue ? 'warn' : 'good', text };
+    const lost = recoveryPointAt === null ? 'all' : `last ${age(recoveryPointAt)} of writes`;
+    const text = `${lost} in ${onHost.path}${error && `: ${error}`}`;
+    return { tone: recoveryPointAt === null ? 'bad' : error || overdue ? 'warn' : 'good', text };
   }
   const backupProblem = data?.error || (data?.overdue ? 'its backup is overdue' : '');
   if (taskLosesNothing(task)) {

@@ -82,30 +82,19 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       );
     });
 
-    it('an old container, a dropped file and an edit are reported, with remedies that work', async () => {
+    it('an old container is reported with a remedy that works, and a dropped file and an edit arrive', async () => {
       await sh(
         'shop',
         'docker start shopdb-before-adopt; mkdir data/scan; echo invoice >data/scan/a; echo two >conf/a',
       );
       const [, stop = ''] = await untilStatus(/shopdb-before-adopt .*under Docker again.*\n.*machine: (.*)/);
-      await untilStatus(/data\/scan changed.*\n.*adopt --changes shop/);
-      expect(await sh('shop', 'task-org restart db')).toMatch(
-        /(?=.*conf\/a is not applied)(?=.*data\/scan is not applied)/s,
-      );
-      expect(await sh('shop', 'echo two >key; task-org compose restart')).toMatch(
-        /data\/scan is not delivered.*\n.*key is not applied/,
-      );
-      const [, copy] = /to copy it in: (.*)/.exec(await sh('shop', `${stop}; task-org adopt --changes`)) ?? [];
-      expect(await sh('shop', `${copy} 2>/dev/null; task-org exec shopdb cat /data/scan/a /conf/a`)).toBe(
+      expect(await sh('shop', `{ ${stop}; } >/dev/null; task-org exec shopdb cat /data/scan/a /conf/a`)).toBe(
         'invoice\ntwo',
       );
-      expect(await sh('shop', 'task-org adopt --changes')).toContain('no file of shop has changed');
-      expect(await sh('shop', 'task-org up --dry-run')).not.toContain('is not delivered');
-      await sh('shop', 'touch data/unwanted; task-org adopt --changes -y');
-      expect(await sh('shop', 'task-org adopt --changes')).toContain('no file of shop has changed');
+      expect(await sh('shop', 'echo two >key; task-org compose restart')).toContain('key is not applied');
     });
 
-    it('--remove-originals keeps the files of a container, and a folder that has changed', async () => {
+    it('--remove-originals keeps the files of a container, and a synchronized folder', async () => {
       expect(await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y')).not.toContain(
         '/etc/cron.d/shop',
       );
@@ -146,7 +135,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         const fill = "sh -c 'mkdir -p /own /left; echo $0 | tee /own/a /left/a /data/a /data/big/a'";
         await sh(
           'disk',
-          `docker compose exec -T app ${fill} docker; task-org adopt -y --volume app:/own; task-org exec app ${fill} cluster`,
+          `docker compose exec -T app ${fill} docker; task-org adopt -y --volume app:/own --storage /data=replicated; task-org exec app ${fill} cluster`,
         );
         await sh('disk', `printf 'C=disk-app-1\\n@daily root task-org exec $C true\\n' >/etc/cron.d/disk`);
         await expect(sh('disk', 'task-org eject --dry-run')).rejects.toThrow('give app a named volume at /own');
@@ -172,19 +161,20 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         ).toMatch(/\ndocker$/);
       });
 
-      it('--remove-originals keeps a folder that gets a file while its question is open', async () => {
-        await create('late', { app: box({ volumes: ['./in:/in', './old:/old'] }) });
+      it('--remove-originals loses no file that arrives while its question is open', async () => {
+        const folder = `${lab.homeInside}/late/in`;
+        await create('late', { app: box({ volumes: [`${folder}:/in`] }) });
         const answer = "until grep -q 'Delete these' screen; do sleep 0.1; done; echo scan >in/b; echo y";
         await sh(
           'late',
-          `echo a | tee in/a old/a; task-org adopt -y; task-org backup now app; export -f task-org; touch screen
+          `echo a >in/a; task-org adopt -y; task-org backup now app; export -f task-org; touch screen
           (${answer}) | SHELL=/bin/bash script -qefc 'task-org adopt --remove-originals' screen`,
         );
-        expect(await sh('late', 'cat in/b; ls -d */')).toBe('scan\nin/');
+        expect(await sh('late', 'cat in/a; task-org exec app cat /in/b')).toBe('a\nscan');
       });
 
       it.skipIf(lacks('soak', 'program:mergerfs', 'program:rclone'))(
-        'a folder in a pool of disks is watched, and one on other FUSE is named',
+        'a folder in a pool of disks stays true, and one on other FUSE is named',
         async () => {
           await sh(
             'fuse',
@@ -195,24 +185,18 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           expect(await sh('fuse', 'task-org adopt -y --storage /b=replicated')).toMatch(
             /^ +\S+other\/a: .*cannot notice later changes/m,
           );
-          expect(await sh('fuse', 'echo new >pool/a/scan; task-org adopt --changes')).toMatch(
-            /pool\/a\/scan.*other\/a was not examined/s,
-          );
+          expect(await sh('fuse', 'echo new >pool/a/scan; task-org exec app cat /a/scan')).toBe('new');
           await sh('fuse', 'task-org backup now app; task-org adopt --remove-originals -y');
           expect(await sh('fuse', 'cat pool/a/scan other/a/f')).toBe('new\nold');
         },
       );
 
-      it("a service that stays stopped gets a backup, which the plan's line and eject read", async () => {
-        await create('wiki', { on: box({}), off: box({ volumes: ['./pages:/pages', './conf:/conf:ro'] }) });
-        const plan = await sh(
-          'wiki',
-          `echo page | tee pages/a conf/a; docker compose stop off
-          mkdir -p /etc/cron.d; echo "@daily root tar cf /a.tar $PWD/pages" >/etc/cron.d/wiki; task-org adopt -y`,
-        );
-        const [, line] = /is stopped, read them with (.*)/.exec(plan) ?? [];
-        expect(await sh('.', `${line} >/dev/null; echo old >DIR/a; ${line} >/dev/null; cat DIR/a`)).toBe('page');
-        await sh('wiki', 'task-org adopt --remove-originals -y; test ! -e pages; task-org eject -y');
+      it('a service that stays stopped has its folder and a backup, which eject reads', async () => {
+        const pages = `${lab.homeInside}/wiki/pages`;
+        await create('wiki', { on: box({}), off: box({ volumes: [`${pages}:/pages`, './conf:/conf:ro'] }) });
+        await sh('wiki', 'echo page | tee pages/a conf/a; docker compose stop off; task-org adopt -y');
+        expect(await sh('wiki', 'task-org adopt --remove-originals -y >/dev/null; cat pages/a')).toMatch(/page$/);
+        await sh('wiki', 'task-org eject -y');
         expect(await sh('wiki', 'cat pages/a; docker compose stop off >/dev/null 2>&1')).toBe('page');
         await sh(
           'wiki',

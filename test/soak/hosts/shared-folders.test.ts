@@ -40,7 +40,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     const sh = async (project: string, lines: string, host = HOME): Promise<string> =>
       (await app.script(host, `mkdir -p stacks/${project}; cd stacks/${project}\n${lines}`, lab.homeInside)).trim();
     const eventually = (lines: string, host = HOME): Promise<string> =>
-      until(lines, WAIT_MS, () => sh('.', lines, host).catch(() => ''), 1000);
+      until(lines, WAIT_MS, () => sh('.', lines, host), 1000);
     const writeProject = (project: string, volumes: readonly string[], fields = {}, more = {}): Promise<string> => {
       const service = { image: BUSYBOX_IMAGE, command: 'sleep 9999', stop_signal: 'SIGKILL', restart: 'always' };
       const file = { services: { app: { ...service, volumes, ...fields } }, ...more };

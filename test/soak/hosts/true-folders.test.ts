@@ -50,6 +50,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'live-folders', 'program:docker-
       expect(await sh('vault', `echo mine >${data}/vault/b; task-org exec app cat /data/b`)).toBe('mine');
     });
 
+    it('the folder is read-only also for a tool that starts later', async () => {
+      await sh('.', 'docker restart -t 0 tool');
+      await expect.poll(() => sh('.', 'docker exec tool touch /source/vault/a || true'), WAIT).toContain('Read-only');
+    });
+
     it('the tool gets the folder again after the mount process has died', async () => {
       await sh('.', `kill -KILL $(pgrep -f 'folder-mounts[.]js|fuse/mount-main[.]ts')`);
       await expect.poll(archived, WAIT).toBe('./vault/a:new\n./vault/b:mine');

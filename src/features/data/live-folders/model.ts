@@ -92,6 +92,8 @@ export type ToolRequest =
   | { readonly kind: 'settle-originals' | 'remove-originals'; readonly folders: readonly Folder[] };
 export interface ToolResult {
   readonly errors: string[];
+  /** The indexes of the attachments that have failed. */
+  readonly failed?: readonly number[];
   /** By directory. */
   readonly originals: Readonly<Record<string, OriginalState>>;
 }

@@ -31,7 +31,7 @@ function bed(...later: readonly Draft[]) {
   const volumes = [{ name: 'data', path: '/data', readOnly: false }];
   const db = submit('db', { stack: 'shop', volumes, backup: { ...POLICY, tiers: DEFAULT_TIERS } });
   const { state } = story(init, db, assign('db', 0, 2, 'a'), commit('db', 0, taken('regular', 2, 1)), ...later);
-  Object.assign(state.cluster ?? {}, { version: 15 });
+  Object.assign(state, { cluster: { ...state.cluster, version: 15 } });
   const holds: unknown[] = [];
   const backUpNow = vi.fn(async () => rootOf(`fresh${backUpNow.mock.calls.length}`));
   const readCurrent = vi.fn(async () => ({ ok: true }));

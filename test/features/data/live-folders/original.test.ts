@@ -108,9 +108,19 @@ it.each([true, false])(
   },
 );
 
-it('is shown to a container through each bind of it, a part of it or a parent, unless another mount covers it', () => {
-  const bind = (Source: string, Destination: string, RW = true) => ({ Source, Destination, RW });
-  const others = [bind('/srv/data2', '/x'), bind('/srv', '/masked'), bind('', '/masked/data')];
+it('is shown to a container through each bind of it, a part of it or a parent, unless it is covered or propagated', () => {
+  const bind = (Source: string, Destination: string, RW = true, Propagation = 'rprivate') => ({
+    Source,
+    Destination,
+    RW,
+    Propagation,
+  });
+  const others = [
+    bind('/srv/data2', '/x'),
+    bind('/srv', '/masked'),
+    bind('', '/masked/data'),
+    bind('/', '/host', true, 'rshared'),
+  ];
   expect(placesOf('/srv/data', [bind('/srv', '/source', false), bind('/srv/data/tv', '/tv'), ...others])).toEqual([
     { source: '/srv/data', target: '/source/data', readOnly: true },
     { source: '/srv/data/tv', target: '/tv', readOnly: false },

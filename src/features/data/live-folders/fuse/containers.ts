@@ -1,6 +1,6 @@
 import { constants, openSync, readlinkSync } from 'node:fs';
 import { LIVE_FOLDER_TYPE, readMounts } from '#adapters/host/mounts.ts';
-import type { Attachment } from '../model.ts';
+import type { Attachment, ToolResult } from '../model.ts';
 import {
   attachMount,
   CLONE,
@@ -27,14 +27,16 @@ function openClone(source: string): number {
   });
 }
 
-/** Leaves this thread in the namespace of a container, so the process must end afterwards. Returns a message for each failure. */
-export function attachAll(attachments: readonly Attachment[]): string[] {
+/** Leaves this thread in the namespace of a container, so the process must end afterwards. */
+export function attachAll(attachments: readonly Attachment[]): Pick<ToolResult, 'errors' | 'failed'> {
   const errors: string[] = [];
-  const attempt = <T>({ container, target }: Attachment, work: () => T): T[] => {
+  const failed: number[] = [];
+  const attempt = <T>(one: Attachment, work: () => T): T[] => {
     try {
       return [work()];
     } catch (error) {
-      errors.push(`${target} in the container ${container}: ${(error as Error).message}`);
+      errors.push(`${one.target} in the container ${one.container}: ${(error as Error).message}`);
+      failed.push(attachments.indexOf(one));
       return [];
     }
   };
@@ -61,5 +63,5 @@ export function attachAll(attachments: readonly Attachment[]): string[] {
       if (readOnly) check(mount(null, target, null, flags, null), 'cannot make it read-only');
       check(mount(null, target, null, MS.private, null), 'cannot make it private');
     });
-  return errors;
+  return { errors, failed };
 }

@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto';
-import { constants, fchmodSync, openSync, readdirSync, readlinkSync } from 'node:fs';
+import { constants, fchmodSync, fsyncSync, openSync, readdirSync, readlinkSync } from 'node:fs';
 import { LIVE_FOLDER_TYPE, liveMounts } from '#adapters/host/mounts.ts';
 import { hasErrno } from '#model/errors.ts';
 import type { Folder } from '../model.ts';
@@ -32,7 +32,10 @@ export function withUnmounted<T>(directory: string, work: (fd: number) => T): T 
     if (path === directory) check(umount2(path, MNT_DETACH_NOFOLLOW), 'cannot unmount it');
   return closing(openSync(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW), (fd) => {
     if (readlinkSync(pathOf(fd)) !== directory) throw new Error('its path now leads through a symbolic link');
-    return work(fd);
+    const result = work(fd);
+    // Otherwise a power cut could bring back a state of the directory that the list of folders no longer describes.
+    fsyncSync(fd);
+    return result;
   });
 }
 

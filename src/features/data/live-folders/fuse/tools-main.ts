@@ -10,7 +10,7 @@ import { removeOriginal, settleOriginal } from './original.ts';
 // `folder-tools.js DATA-DIR` mounts the folders at boot.
 
 function carryOut(request: ToolRequest): ToolResult {
-  if (request.kind === 'attach') return { errors: attachAll(request.attachments), originals: {} };
+  if (request.kind === 'attach') return { ...attachAll(request.attachments), originals: {} };
   // In a private namespace the folders can be unmounted, which shows the directories below them.
   check(unshare(CLONE.newNs), 'cannot make a mount namespace');
   check(mount(null, '/', null, MS.rec | MS.private, null), 'cannot make the mounts private');

@@ -66,7 +66,7 @@ export class Folders {
   readonly #entries = new Map<string, Entry>();
   #link: MountLink | undefined;
   #configuring: Promise<MountStatus> | undefined;
-  /** The mounts that `settle` has dealt with. */
+  /** The mounts whose originals `settle` has dealt with. */
   #settled = new Set<string>();
   #errors: readonly string[] = [];
   readonly #inTurn = serialQueue();
@@ -222,7 +222,7 @@ export class Folders {
     if (error !== undefined) throw new TaskOrgError('runtime_failed', error);
   }
 
-  /** Mounts all folders, reports the changes of their originals, and shows them to running containers. It is cheap if no mount is new. */
+  /** Mounts all folders, reports the changes of their originals, and shows them to running containers. */
   settle(): Promise<void> {
     return this.#inTurn(async () => {
       await this.#followMoves();
@@ -231,17 +231,13 @@ export class Folders {
       const devices = new Map(readMounts().map(({ point, device }) => [point, device]));
       const versionOf = ({ directory }: Folder): string => `${devices.get(directory)} ${directory}`;
       const inPlace = liveMounts();
-      const added = mounted.filter((one) => inPlace.includes(one.directory) && !this.#settled.has(versionOf(one)));
-      this.#errors =
-        added.length === 0
-          ? []
-          : [
-              ...(await updateContainers(added.map(({ directory }) => directory)).catch((cause: Error) => [
-                cause.message,
-              ])),
-              ...(await this.#onOriginals('settle-originals', (one) => added.includes(one))),
-            ];
-      if (this.#errors.length === 0) this.#settled = new Set(mounted.map(versionOf));
+      const directories = mounted.map(({ directory }) => directory).filter((one) => inPlace.includes(one));
+      const ofContainers =
+        directories.length === 0 ? [] : await updateContainers(directories).catch((cause: Error) => [cause.message]);
+      const isNew = (one: Folder): boolean => directories.includes(one.directory) && !this.#settled.has(versionOf(one));
+      const ofOriginals = await this.#onOriginals('settle-originals', isNew);
+      if (ofOriginals.length === 0) this.#settled = new Set(mounted.map(versionOf));
+      this.#errors = [...ofContainers, ...ofOriginals];
     });
   }
 

@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
-import { HOST_PATH_PART, hostPathBehind, isHostPathSet, isSetOfPath } from '#model/host-path-backups.ts';
+import { HOST_PATH_PART, isHostPathSet, isSetOfPath } from '#model/host-path-backups.ts';
+import { hostPathBehind } from '#model/host-path-behind.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { imageVolumeAt, inBackup, locate } from '#model/data-paths.ts';
 import { formatTime } from '#model/dates.ts';
