@@ -14,8 +14,6 @@ export interface DockerOptions extends SiteOptions {
   readonly play?: string | undefined;
   /** Goes on after a finding, and reports the first of each rule. */
   readonly keepsGoing?: boolean;
-  /** Edits and writes must show at once on the other side of a relative bind. */
-  readonly judgesLiveFolders?: boolean;
   /** How many shorter lists of steps are tried for each finding. */
   readonly shrinks: number;
   /** Ends the run before its next step. */
@@ -41,8 +39,6 @@ export interface DockerReport {
   failedOver: number;
   /** Services that did not fail over. */
   waited: number;
-  /** Steps after which a relative bind differed from a live one, and was not judged. */
-  liveFolderDifferences: number;
   readonly failures: Failure[];
 }
 
@@ -82,13 +78,12 @@ class Campaign {
   readonly #site: Site;
   readonly #options: DockerOptions;
   /** With the rules that have a finding already. */
-  readonly #unjudged: Set<Rule>;
+  readonly #unjudged = new Set<Rule>();
   #trials = 0;
 
   constructor(site: Site, options: DockerOptions) {
     this.#site = site;
     this.#options = options;
-    this.#unjudged = new Set(options.judgesLiveFolders ? [] : ['live-folder']);
     this.report = {
       seed: options.seed,
       projects: 0,
@@ -98,7 +93,6 @@ class Campaign {
       refused: 0,
       failedOver: 0,
       waited: 0,
-      liveFolderDifferences: 0,
       failures: [],
     };
   }
@@ -140,15 +134,13 @@ class Campaign {
     return trial;
   }
 
-  #count({ wasRefused, failedOver, waiting, findings }: StepResult, seconds: number): void {
+  #count({ wasRefused, failedOver, waiting }: StepResult, seconds: number): void {
     const { report } = this;
     report.steps += 1;
     report.seconds += seconds;
     report.refused += Number(wasRefused);
     report.failedOver += failedOver.length;
     report.waited += waiting.length;
-    if (!this.#options.judgesLiveFolders && findings.some(({ rule }) => rule === 'live-folder'))
-      report.liveFolderDifferences += 1;
   }
 
   async #record(finding: Finding, seed: string, steps: readonly Step[]): Promise<void> {

@@ -12,7 +12,6 @@ const USAGE = `usage: npm run campaign -- docker [options]
   --play A,B       instead: these steps, with the seed that a finding has printed
   --keep-going     go on after a finding, and report the first of each rule
   --shrink N       try up to N shorter lists of steps for each finding (default 4)
-  --live-folders   relative binds must be live; without it, those differences are only counted
   --dist DIR       the build under test (default: this one)
   --prefix NAME    of the hosts; campaigns side by side need different ones, and subnets (default toversus)
   --subnet CIDR    default 10.206.0.0/24; containers get the next second octet
@@ -29,7 +28,6 @@ function formatReport(report: DockerReport): string {
     `seed ${seed}: ${steps} steps of ${projects} projects in ${Math.round(seconds)} s, ${failures.length} findings`,
     `${report.acknowledged} writes acknowledged, ${report.refused} commands refused`,
     `${report.failedOver} services failed over, ${report.waited} waited for their machine`,
-    `known and not judged: a relative bind was not live after ${report.liveFolderDifferences} steps`,
     ...failures.map(formatFailure),
   ].join('\n');
 }
@@ -44,7 +42,6 @@ export async function dockerMain(args: readonly string[], out: Print, err: Print
       play: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
       shrink: { type: 'string', default: '4' },
-      'live-folders': { type: 'boolean', default: false },
       dist: { type: 'string' },
       prefix: { type: 'string', default: 'toversus' },
       subnet: { type: 'string', default: '10.206.0.0/24' },
@@ -67,7 +64,6 @@ export async function dockerMain(args: readonly string[], out: Print, err: Print
     steps: number('steps', values.steps, 1, 10_000),
     shrinks: number('shrink', values.shrink, 0, 100),
     keepsGoing: values['keep-going'],
-    judgesLiveFolders: values['live-folders'],
     dist: distDirectory(values.dist),
     dir: values.dir ?? join(tmpdir(), `task-org-campaign-${prefix}`),
     log: (message: string) => err(`  ${message}`),

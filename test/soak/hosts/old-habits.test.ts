@@ -104,7 +104,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     });
 
     it("the command that status names undoes an rm -r of the project's folder, with the last file", async () => {
-      await until('the folder answers', WAIT_MS, () => sh('shop', 'cat docs/a').catch(() => ''));
+      await until('the folder answers', WAIT_MS, () => sh('shop', 'cat docs/a'));
       await sh('.', 'echo last >shop/docs/b; rm -rf shop || true');
       const [, restore] = await untilStatus(/live folder .*\n {2}next: ([^;]*)/);
       await sh('.', `${restore} -y; task-org compose -p shop start --wait`);
