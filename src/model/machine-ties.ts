@@ -16,9 +16,10 @@ const TO_HOST = /^([^:]+):(host-gateway|172\.17\.0\.1)$/;
 function hasUnnamedDevices({ privileged, deviceCgroupRules, devices, binds = [] }: TaskSpec): boolean {
   const sources = [...devices.map((device) => device.replace(/:.*/, '')), ...binds.map(({ source }) => source)];
   const paths = sources.filter((source) => /^\/dev(\/|$)/.test(source) && !NO_HARDWARE.test(source));
+  // A VPN is privileged in order to set up its tunnel.
+  const mayUseAll = privileged === true && !sources.includes('/dev/net/tun');
   return (
-    (privileged === true || deviceCgroupRules !== undefined || paths.length > 0) &&
-    paths.every((path) => ALL_DEVICES.test(path))
+    (mayUseAll || deviceCgroupRules !== undefined || paths.length > 0) && paths.every((path) => ALL_DEVICES.test(path))
   );
 }
 

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { expectDevices } from '#features/applications/adopt/plan/devices.ts';
+import { waitingServices } from '#features/applications/adopt/plan/waiting.ts';
 import type { Load, Machine } from '#features/applications/adopt/plan/space.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 
@@ -26,4 +27,11 @@ describe('the devices in the plan of an adoption', () => {
     } as Load;
     expect(() => expectDevices([specWith('/dev/net/tun', { group: 'tv-db' })], [load], here)).toThrow('which pi does');
   });
+});
+
+it('a service waits for its machine if no other one has its device', () => {
+  const specs = [{ service: 'tv', constraints: [], devices: ['/dev/ttyUSB0'], volumes: [] } as never];
+  const reason = 'no other machine has /dev/ttyUSB0';
+  expect(waitingServices(specs, [], [{ devices: [] }])).toEqual([{ service: 'tv', reason }]);
+  expect(waitingServices(specs, [], [{ devices: [] }, { devices: ['/dev/ttyUSB0'] }])).toEqual([]);
 });

@@ -44,7 +44,8 @@ describe('a service that uses its machine', () => {
     ['db leads to that machine', 'extra_hosts: ["db:172.17.0.1"]'],
     ["it controls that machine's Docker", SOCKET],
     ["it may use that machine's devices", 'privileged: true'],
-    ["it may use that machine's devices", 'privileged: true', 'devices: [/dev/net/tun]'],
+    ["it may use that machine's devices", 'privileged: true', 'devices: [/dev/fuse]'],
+    ["it may use that machine's devices", 'privileged: true', 'devices: [/dev/net/tun, /dev/bus/usb]'],
     ["it may use that machine's devices", 'devices: [/dev/bus/usb]'],
     ["it may use that machine's devices", "volumes: ['/dev:/dev']"],
   ])('stays where it was deployed, because %s: %s', async (reason, ...lines) => {
@@ -59,6 +60,7 @@ describe('a service that uses its machine', () => {
 
   it.each([
     ['devices: [/dev/net/tun]'],
+    ['devices: [/dev/net/tun]', 'privileged: true'],
     ['devices: [/dev/ttyUSB0]', 'privileged: true'],
     ['extra_hosts: ["nas:192.168.1.9"]'],
     [SOCKET, 'x-task-org: {socketView: true}'],

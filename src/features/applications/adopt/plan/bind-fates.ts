@@ -132,7 +132,7 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
     return { bind, as: 'shared', reason: 'it is on a network file system' };
   // Only this machine has the live folders below such a parent.
   const below = chosen === undefined && !bind.isPerMachine && isDataPath(bind.path) && otherBelow(bind, ctx);
-  if (below) return { bind, as: 'pinned', reason: `it contains the files of ${below.project ?? below.who}` };
+  if (below) return { bind, as: 'pinned', reason: `it contains a folder of ${below.project ?? below.who}` };
   const live = ctx.live?.find((one) => overlaps(one, bind.realPath));
   if (live !== undefined && chosen === undefined && !bind.isPerMachine && isDataPath(bind.path))
     return { bind, as: 'pinned', reason: `it uses the live folder ${live}` };

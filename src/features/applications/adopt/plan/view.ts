@@ -59,6 +59,7 @@ export async function viewPlan(plan: Plan, program: string) {
     waiting: waitingServices(
       prepared.draft.tasks.map(({ spec }) => spec),
       plan.folders.map(({ path }) => path),
+      plan.machines.slice(1),
     ),
     downtimeSeconds: isRunning ? Math.ceil((STOP_AND_START_MS + estimateLastPassMs(sizes)) / 1000) : 0,
     memoryBytes: needOfTasks(plan.needs).memoryBytes,

@@ -1,4 +1,5 @@
 import { pinningPaths } from '#core/state/host-pins.ts';
+import { missingDevices, neededDevices } from '#model/devices.ts';
 import { isWithin } from '#model/host-access.ts';
 import { namedMachine } from '#model/host-paths.ts';
 import { keptTieOf, machineTieOf } from '#model/machine-ties.ts';
@@ -6,6 +7,7 @@ import { isSocketBind, preferringView } from '#model/task-socket-view.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { Prepared } from '#features/applications/compose/client.ts';
 import { withMachines } from '#features/applications/compose/core.ts';
+import type { Machine } from './space.ts';
 
 /** The project with its tied services on `machine`. Later deployments leave them there. */
 export function withTiesTo(machine: string, prepared: Prepared): Prepared {
@@ -17,12 +19,18 @@ export function withTiesTo(machine: string, prepared: Prepared): Prepared {
   return { ...prepared, draft: { ...prepared.draft, tasks }, request };
 }
 
-/** The services that wait for their machine instead of failing over, each with the reason. `folders` are shared folders' paths. */
+/** The services that wait for their machine instead of failing over, each with the reason. `folders` are shared folders' paths, and `others` the other machines. */
 export function waitingServices(
   specs: readonly TaskSpec[],
   folders: readonly string[] = [],
+  others: readonly Pick<Machine, 'devices'>[] = [],
 ): { service: string; reason: string }[] {
-  const waiting = specs.filter((spec) => (spec.onNodeLoss === 'wait' || namedMachine(spec)) && spec.mode !== 'global');
+  const lacksDevice = (spec: TaskSpec): boolean =>
+    others.length > 0 &&
+    others.every(({ devices }) => devices && missingDevices(neededDevices(spec), devices).length > 0);
+  const waiting = specs.filter(
+    (spec) => (spec.onNodeLoss === 'wait' || namedMachine(spec) || lacksDevice(spec)) && spec.mode !== 'global',
+  );
   const ownReason = (spec: TaskSpec): string =>
     pinningPaths(spec)
       .map((source) => {
@@ -32,6 +40,7 @@ export function waitingServices(
           : `${source} stays on this machine`;
       })
       .join('; ') ||
+    (lacksDevice(spec) && `no other machine has ${neededDevices(spec).join(', ')}`) ||
     (namedMachine(spec) === undefined
       ? 'it has onNodeLoss: wait'
       : `it runs only on ${namedMachine(spec)}${keptTieOf(spec) ? `, because ${keptTieOf(spec)}` : ''}`);
