@@ -38,7 +38,7 @@ const HIDDEN_FIELDS = new Set(
   rebootProgress registryPlatforms rejections remarks replication resources retrying script scriptPath securityOpt share shareProblems
   sharedVolumes socketView spared spec step summary text tmpfs unpublished updateProgress user usernsMode uts verifiedError waiting
   warnings workdir writable capabilities cgroupParent containerRuntime deviceCgroupRules deviceIds recursive selinux
-  links macAddress onUnhealthy`.split(/\s+/),
+  links macAddress onUnhealthy folder home hostPath`.split(/\s+/),
 );
 
 /** The names of the fields that can hold a text. */

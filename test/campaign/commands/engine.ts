@@ -260,7 +260,11 @@ export class Engine {
     const { id, name, config, status, pid, startedAt = '0001-01-01T00:00:00Z', exitCode, mounts } = container;
     return {
       ...{ Id: id, Name: `/${name}`, Image: IMAGE_ID, Created: container.createdAt, Mounts: mounts },
-      ...{ Config: config, HostConfig: config.HostConfig, NetworkSettings: { Ports: {}, Networks: {} } },
+      ...{
+        Config: { User: '', ...config },
+        HostConfig: config.HostConfig,
+        NetworkSettings: { Ports: {}, Networks: {} },
+      },
       State: { Status: status, Running: status === 'running', Pid: pid, StartedAt: startedAt, ExitCode: exitCode },
       GraphDriver: { Data: { UpperDir: join(this.#directoryOf(container), 'upper') } },
     };

@@ -14,14 +14,15 @@ export const UNFILTERED_ROUTES = words(
 
 /** Names, ids, images and addresses. */
 const NAMES = `active address addresses after aliases announced architecture attempt awaitedCopies backup backups caretaker catchingUp
-  chain closed clusterId copyOf cutOff dataOwner dataSets detached deviceHost dialledBy digest dockerOn driver endpoint endpoints entity
-  envFiles epochId fingerprint floatingAddress from generation group handle handler handler_ID holders host hostFingerprint hostIp
-  hostname id image imageMissingOn ingress inSync internal items job lan lastJob lastOn legoImage live machine machines master
-  masterName member members name names networks newerImage node node_ID nodeId nodeName nodes only onlyHistoryOf otherUsers outgoing
-  parameters peer port ports previousNode primary publishedOn publishOn range ref reference registry relay release removed replacement
-  repoDigest repository running runs runsOn runsWith seed seenBy self separates server service session session_ID set silent site stack
-  stacks strategy submission subnet successor task taskId taskIds tasks to trustedProxies unaccounted unhealthyDependency unknown
-  unreachable unsaved upload url value variables variant variants version vip volume volumes voters waitingFor yieldsTo`;
+  chain closed clusterId containerName copyOf cutOff dataOwner dataSets detached deviceHost dialledBy digest dockerOn dockerVolume driver
+  endpoint endpoints entity envFiles epochId fingerprint floatingAddress from generation group handle handler handler_ID holders host
+  hostFingerprint hostIp hostname id image imageMissingOn ingress inSync internal items job lan lastJob lastOn legoImage live machine
+  machines master masterName member members name names networks newerImage node node_ID nodeId nodeName nodes only onlyHistoryOf
+  otherUsers outgoing parameters peer port ports previousNode primary publishedOn publishOn range ref reference registry relay release
+  removed replacement repoDigest repository running runs runsOn runsWith seed seenBy self separates server service session session_ID set
+  silent site stack stacks strategy submission subnet successor task taskId taskIds tasks to trustedProxies unaccounted
+  unhealthyDependency unknown unreachable unsaved upload url value variables variant variants version vip volume volumes voters waitingFor
+  yieldsTo`;
 /** Words of a fixed set. */
 const KEYWORDS = `action affects arch as availability challenge choice cpuset defaultReplication delivery desired event failureAction
   family fault filter health history imageHealthCheck issuer kind mode notReplicated obstacle onNodeLoss onPartition origin outcome
@@ -32,7 +33,7 @@ export const SHOWN_WORDS = words(`${NAMES} ${KEYWORDS}`);
 
 /** Paths, and sentences that the program composes from names and measurements alone. */
 export const SHOWN_TEXTS = words(
-  `access atStake by containerData cron directory entry evidence explanation fields hostPaths ifCancelled label liveFolder location next
+  `access atStake by containerData cron directory entry evidence explanation fields hostPaths ifCancelled keptIn label liveFolder location next
   noMajority onlyThere os path paths publicKey source status subject subPath target unprotected what writesWaiting`,
 );
 
