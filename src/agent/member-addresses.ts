@@ -22,13 +22,16 @@ const scope = (address: string): number => (isLoopback(address) ? 2 : PRIVATE.te
 /** A name outlasts an IP address. */
 const isIp = (address: string): number => Number(ipOf(address) !== null);
 
-/** Facts are not stored, so a member that restarts finds this one by its record. That must have every announced or public address. */
+/**
+ * Facts are not stored, so a member that restarts finds this one by its record, and placement learns from it whose a port's address
+ * is. It must have every announced or public address, and the first, which is that of the LAN. A founder's record begins with none.
+ */
 export const isRecordOutdated = (
   recorded: readonly string[],
   announce: readonly string[],
   published: readonly string[],
 ): boolean =>
-  dialable([...announce, ...published.filter((address) => scope(address) === 0)]).some(
+  dialable([...announce, ...published.filter((address, i) => scope(address) < (i === 0 ? 2 : 1))]).some(
     (address) => !dialable(recorded).includes(address),
   );
 

@@ -24,9 +24,11 @@ test('an announced IP address replaces those listened on, and a name precedes th
   expect(publishedAddresses(['/dns/vm/tcp/1'], [ip('10.0.0.2')])).toEqual(['/dns/vm/tcp/1', ip('10.0.0.2')]);
 });
 
-test('the record follows announced and public addresses, and no others', () => {
+test('the record follows announced and public addresses and that of the LAN, and no others', () => {
   const [lan, outside] = [ip('192.168.1.10'), ip('203.0.113.7')];
   expect(isRecordOutdated([lan], [], [lan, ip('172.17.0.1'), ip('127.0.0.1')])).toBe(false);
+  expect(isRecordOutdated([], [], [lan, ip('127.0.0.1')])).toBe(true);
+  expect(isRecordOutdated([], [], [ip('127.0.0.1')])).toBe(false);
   expect(isRecordOutdated([lan], [], [lan, outside])).toBe(true);
   expect(isRecordOutdated([lan, outside], [], [lan])).toBe(false);
   expect(isRecordOutdated([lan], [ip('10.0.0.9')], [ip('10.0.0.9')])).toBe(true);
