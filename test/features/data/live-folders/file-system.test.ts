@@ -180,6 +180,18 @@ describe.skipIf(lacks('linux'))('the file server of a live folder', () => {
     expect(ask(OP.unlink, ROOT_ID, 'copy.db').errno).toBe(0);
   });
 
+  test('lets a dump be moved or deleted, but no SQLite file that is open or has a journal', () => {
+    const names = ['dump.sqlite3', 'old.db', 'open.db', 'logged.db'];
+    for (const name of [...names, 'logged.db-wal']) fs.writeFileSync(inFolder(name), 'SQLite format 3\0...');
+    const open = fs.openSync(inFolder('open.db'), 'r+');
+    onTestFinished(() => fs.closeSync(open));
+    const { ask } = serve({ protectsDatabases: true });
+    const rename = (name: string): number => ask(OP.rename, ROOT_ID, struct(8, ROOT_ID), name, 'monday').errno;
+    expect(['open.db', 'logged.db', 'dump.sqlite3'].map(rename)).toEqual([EROFS, EROFS, 0]);
+    const unlink = (name: string): number => ask(OP.unlink, ROOT_ID, name).errno;
+    expect(['open.db', 'logged.db', 'old.db', 'monday'].map(unlink)).toEqual([EROFS, EROFS, 0, 0]);
+  });
+
   test('lists each entry with its type, so that no reader needs a blocking lstat', () => {
     const { ask } = serve();
     fs.writeFileSync(inFolder('file'), '');

@@ -185,7 +185,7 @@ export class FileSystem {
     const [from = '', to = ''] = namesOf(request);
     if (flags & ~RENAME_NOREPLACE_EXCHANGE) throw failure('EINVAL');
     return this.#volume.with(target, (source) => {
-      this.#volume.expectNameChangeable(target, source, expectName(from));
+      this.#volume.expectNameRemovable(target, source, expectName(from));
       return this.#changeName(other, to, (directory) => {
         const entries = [statEntry(source, from), ...(flags & 2 ? [statEntry(directory, to)] : [])];
         if (flags === 0) fs.renameSync(pathOf(source, from), pathOf(directory, to));
@@ -278,7 +278,11 @@ export class FileSystem {
     },
     [OP.unlink]: (request, { target }) => {
       const [name = ''] = namesOf(request);
-      this.#changeName(target, name, (directory) => fs.unlinkSync(pathOf(directory, name)));
+      this.#volume.with(target, (directory) => {
+        this.#volume.expectNameRemovable(target, directory, expectName(name));
+        fs.unlinkSync(pathOf(directory, name));
+        syncDirectory(directory);
+      });
     },
     [OP.rmdir]: (request, { target }) => {
       const [name = ''] = namesOf(request);

@@ -1,3 +1,4 @@
+import { closeSync, openSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { constants as os } from 'node:os';
 import { type Call, keepErrno } from '#storage/snapshots/errno.ts';
@@ -35,6 +36,7 @@ const statx = bindUnchecked('int statx(int, void *, int, uint, void *)');
 const llistxattr = bindUnchecked('intptr_t llistxattr(void *, void *, size_t)');
 const listxattr = bindUnchecked('intptr_t listxattr(void *, void *, size_t)');
 const lseek = bind('int64_t lseek(int, int64_t, int)');
+const fcntl = bindUnchecked('int fcntl(int, int, int)');
 const isGlibc = (): boolean => {
   try {
     return Boolean(library.func('str gnu_get_libc_version()'));
@@ -135,4 +137,18 @@ export function listEntries(fd: number, offset: bigint, maxBytes: number): Buffe
     }
   entries.at(-1)?.writeBigUInt64LE(END_OFFSET, ENTRY.bytes + 8);
   return Buffer.concat(entries);
+}
+
+const FCNTL = { setSignal: 10, setLease: 1024, readLock: 0 };
+
+/** The kernel grants a read lease only while no process has the file open for writing. True also if it grants none at all. */
+export function mayBeOpenForWriting(path: string): boolean {
+  const fd = openSync(path, 'r');
+  try {
+    // A writer that comes during the lease raises this signal, which is ignored, instead of SIGIO.
+    fcntl(fd, FCNTL.setSignal, os.signals.SIGURG);
+    return fcntl(fd, FCNTL.setLease, FCNTL.readLock) < 0;
+  } finally {
+    closeSync(fd);
+  }
 }

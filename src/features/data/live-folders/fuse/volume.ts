@@ -5,7 +5,7 @@ import { isPartOfDatabase, sqliteVersion } from '../database-files.ts';
 import type { ServerConfig } from '../model.ts';
 import { closing, expectName, failure } from './nodes.ts';
 import { ENTRY, identityOf, type Place } from './protocol.ts';
-import { libc, procPath, statEntry } from './system-calls.ts';
+import { libc, mayBeOpenForWriting, procPath, statEntry } from './system-calls.ts';
 
 // Finds the files of a folder in its volume. Each name is opened with O_PATH and O_NOFOLLOW relative to its directory, so no link is
 // followed. No descriptor is kept, so that a deleted file frees its space, and the volume can be unmounted.
@@ -41,6 +41,17 @@ function ifIdentical(fd: number | undefined, identity: string): number | undefin
   } finally {
     if (!isSame) closeSync(fd);
   }
+}
+
+/** Such as a dump: an SQLite file that has no journal, and that the application does not have open. */
+function isClosedSqliteFile(directory: number, name: string): boolean {
+  const journal = (suffix: string): Buffer | undefined => ifPresent(() => statEntry(directory, `${name}-${suffix}`));
+  const isClosed = (fd: number): boolean =>
+    typeOf(statEntry(fd)) === constants.S_IFREG &&
+    sqliteVersion(procPath(fd)) !== undefined &&
+    !['wal', 'journal'].some(journal) &&
+    !mayBeOpenForWriting(procPath(fd));
+  return ifPresent(() => closing(openName(directory, name), isClosed)) ?? false;
 }
 
 export class Volume {
@@ -98,6 +109,12 @@ export class Volume {
       const fd = ifPresent(() => openName(directory, one));
       if (fd !== undefined) closing(fd, () => this.expectChangeable([...names, one], fd));
     }
+  }
+
+  /** For a name that is deleted or renamed. */
+  expectNameRemovable(parent: Place, directory: number, name: string): void {
+    if (this.#config.protectsDatabases && !isClosedSqliteFile(directory, name))
+      this.expectNameChangeable(parent, directory, name);
   }
 
   #openRoot(): number {
