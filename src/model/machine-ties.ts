@@ -7,7 +7,7 @@ import type { TaskSpec } from './task-spec.ts';
 
 /** Every machine has these directories, whatever is plugged into it. */
 const ALL_DEVICES = /^\/dev(\/bus(\/usb)?)?\/?$/;
-const NO_HARDWARE = /^\/dev\/(net|fuse|shm|log|u?random|null)(\/|$)/;
+export const NO_HARDWARE = /^\/dev\/(net|fuse|shm|log|u?random|null)(\/|$)/;
 /** Such a name means the same disk on every machine, unlike /dev/sdb1. */
 const UNIQUE_DISK = /^\/dev\/disk\/by-(uuid|partuuid|id)\//;
 /** The address is that of Docker's default bridge, which files written before `host-gateway` use. */

@@ -33,6 +33,7 @@ export interface EditedProject {
   readonly choices: AdoptionChoices | undefined;
   readonly importedBinds: readonly string[];
   readonly folderLinks?: readonly FolderLink[];
+  readonly commonDevices?: readonly string[];
   /** The sources of the stack's present binds of host paths. */
   readonly hostBinds: readonly string[];
   readonly seeds: Readonly<Record<string, string>>;
@@ -54,6 +55,7 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
     ...withChoices(load(edit), edit.choices),
     importedBinds: edit.importedBinds,
     folderLinks: edit.folderLinks ?? [],
+    commonDevices: edit.commonDevices ?? [],
     knownVolumes: edit.knownVolumes,
   };
   const { diagnostics, model } = project;

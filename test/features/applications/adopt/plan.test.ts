@@ -306,6 +306,9 @@ it('says why a service uses the live folder instead of a shared volume', () => {
   const folderLinks = [{ source: '/mnt/media', folder: 'folder-media', hostPath: '/mnt/media', subPath: '' }];
   const specs = translateProject({ ...load(text), folderLinks }).tasks.map(({ spec }) => spec);
   expect(waitingServices(specs, ['/mnt/media'])).toEqual([
-    { service: 'tv', reason: 'it uses /mnt/media/tv as a live folder, since it has a device' },
+    {
+      service: 'tv',
+      reason: 'it uses /mnt/media/tv as a live folder, since it needs a device that not every machine has',
+    },
   ]);
 });

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { FolderLink } from '#core/state/adoptions.ts';
+import { commonDevices } from '#features/applications/compose/core/shared-folders.ts';
 import type { Project } from '#features/applications/compose/loader/load-project.ts';
 import { serviceDataOf } from '#features/applications/compose/service/left-data.ts';
 import { withChoices } from '#features/applications/compose/translate/adoption.ts';
@@ -50,6 +51,19 @@ describe('a mount of a shared folder', () => {
     expect(tied).toMatchObject({ volumes: [], onNodeLoss: 'wait' });
     expect(tied?.binds?.at(-1)).toMatchObject({ source: '/mnt/media/tv', readOnly: true, pinned: true });
     expect(free).toMatchObject({ volumes: [{ from: 'folder-media' }], onNodeLoss: 'reschedule' });
+  });
+
+  it('is the volume for a service whose devices every machine has', () => {
+    const follows = (devices: string[], ...machines: (string[] | undefined)[]) => {
+      const peers = new Map(machines.map((_, nodeId) => [nodeId, { nodeId }]));
+      const facts = new Map(machines.flatMap((devices, id) => (devices ? [[id, { resources: { devices } }]] : [])));
+      const known = { commonDevices: commonDevices({ peers } as never, facts as never) };
+      return specsOf(project({ a: app(['/mnt/media:/m'], { devices }) }, known))[0]?.volumes.length === 1;
+    };
+    const tun = ['/dev/net/tun'];
+    const both = [...tun, '/dev/dri'];
+    expect([follows(both, both, both), follows(both, both, undefined), follows(tun, both)]).toEqual([true, true, true]);
+    expect([follows(both, both, both, tun), follows(both, both)]).toEqual([false, false]);
   });
 
   it('never replaces data that the stack has itself', () => {

@@ -36,7 +36,7 @@ export function waitingServices(
       .map((source) => {
         if (isSocketBind({ source })) return "it controls this machine's Docker";
         return folders.some((folder) => isWithin(source, folder))
-          ? `it uses ${source} as a live folder, since it ${spec.devices.length > 0 ? 'has a device' : 'cannot follow the others'}`
+          ? `it uses ${source} as a live folder, since it ${neededDevices(spec).length > 0 ? 'needs a device that not every machine has' : 'cannot follow the others'}`
           : `${source} stays on this machine`;
       })
       .join('; ') ||

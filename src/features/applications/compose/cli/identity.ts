@@ -18,7 +18,7 @@ export function folderId(directory: string): string | undefined {
 
 /** The project with the volumes under which the cluster has its data. */
 export async function withStoredVolumes(client: ApiClient, project: Project): Promise<Project> {
-  const { volumes: knownVolumes, folderLinks } = (await fetchIdentity(client, project.name)) ?? {};
+  const { volumes: knownVolumes, folderLinks, commonDevices } = (await fetchIdentity(client, project.name)) ?? {};
   const imported = await withImportedBinds(client, { ...project, ...(knownVolumes && { knownVolumes }) });
-  return { ...imported, ...(folderLinks && { folderLinks }) };
+  return { ...imported, ...(folderLinks && { folderLinks }), ...(commonDevices && { commonDevices }) };
 }

@@ -3,7 +3,9 @@ import { hostPins } from '#core/state/host-pins.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { isWithin } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
+import type { NodeFacts } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
+import { NO_HARDWARE } from '#model/machine-ties.ts';
 import { foldersOf } from '#model/task-mounts.ts';
 import { stackTasks } from '../model.ts';
 
@@ -66,4 +68,16 @@ export function folderLinksOf(state: ClusterState, stack: string, self: NodeId):
       hostPath: path,
       subPath: '',
     }));
+}
+
+/** A service that needs only these can follow a shared folder anywhere. Of a single machine, only those count that later ones have too. */
+export function commonDevices(state: ClusterState, facts: ReadonlyMap<NodeId, Pick<NodeFacts, 'resources'>>): string[] {
+  const members = [...state.peers.values()].filter(({ witness }) => !witness);
+  const [first = [], ...others] = members.flatMap(({ nodeId }) => {
+    const devices = facts.get(nodeId)?.resources.devices;
+    return devices ? [devices] : [];
+  });
+  return first.filter((device) =>
+    members.length > 1 ? others.every((devices) => devices.includes(device)) : NO_HARDWARE.test(device),
+  );
 }

@@ -77,6 +77,8 @@ export interface Project {
   readonly knownVolumes?: KnownVolumes;
   /** The cluster's shared folders that it may mount. The loader does not know them. */
   readonly folderLinks?: readonly FolderLink[];
+  /** The devices that every machine of the cluster has. The loader does not know them. */
+  readonly commonDevices?: readonly string[];
   /** Of an adopted project. The loader does not know them either. */
   readonly choices?: AdoptionChoices;
   readonly diagnostics: Diagnostics;

@@ -9,7 +9,7 @@ import { newestSeed } from '#features/data/project-volumes/core.ts';
 import { deployedTasks, namedVolumesOf, storedVolumes } from '#features/data/project-volumes/document.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importedPaths } from '../core/bind-imports.ts';
-import { folderLinksOf } from '../core/shared-folders.ts';
+import { commonDevices, folderLinksOf } from '../core/shared-folders.ts';
 import { presentRevision, REVISIONS_VERSION, type RevisionRecord } from '../core/revisions.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
 import type { DeployFiles, StoredProject } from '../files-schemas.ts';
@@ -156,6 +156,7 @@ async function readStored(
     choices: adoptions.get(state, name)?.choices,
     importedBinds: importedPaths(state, name),
     folderLinks: folderLinksOf(state, name, api.self),
+    commonDevices: commonDevices(state, api.driver.peer.facts()),
     hostBinds: tasks.flatMap(({ spec }) => spec.binds ?? []).map(({ source }) => source),
     images: [...facts.images, ...(stored.deployed?.images ?? [])],
     dockerNetworks: { ...stored.deployed?.dockerNetworks, ...facts.dockerNetworks },

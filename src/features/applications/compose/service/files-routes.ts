@@ -11,7 +11,7 @@ import { nodeName } from '#services/api/views.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importRevision, presentRevision, REVISIONS_VERSION, RevisionRecord, revisionsOf } from '../core/revisions.ts';
-import { folderLinksOf, stacksUsing } from '../core/shared-folders.ts';
+import { commonDevices, folderLinksOf, stacksUsing } from '../core/shared-folders.ts';
 import {
   DeployFiles,
   IDENTITY_VERSION,
@@ -86,6 +86,7 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       );
       return {
         ...(folderLinks.length > 0 && { folderLinks }),
+        commonDevices: commonDevices(peer.state(), peer.facts()),
         volumes: await knownVolumes(api, name),
         unprotected: [...new Set(unprotectedVolumes(api, name).map(({ volume }) => volume))],
         folders: folders.map(([node, id]) => ({

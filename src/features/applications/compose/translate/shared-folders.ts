@@ -1,5 +1,6 @@
 import { posix, resolve } from 'node:path';
 import type { FolderLink } from '#core/state/adoptions.ts';
+import { missingDevices, neededDevices } from '#model/devices.ts';
 import { isWithin, pinningHostPaths } from '#model/host-access.ts';
 import { namedMachine } from '#model/host-paths.ts';
 import { machineTieOf } from '#model/machine-ties.ts';
@@ -59,9 +60,9 @@ export function folderMountOf(project: Project, mount: Mount): FolderMount | und
  * Whether a service may be unable to follow a folder to another machine. It would then hold back the folder's other users, so it gets
  * the live folder of its machine instead of the volume.
  */
-export const isTiedToItsMachine = (spec: TaskSpec): boolean =>
+export const isTiedToItsMachine = (spec: TaskSpec, commonDevices: readonly string[] = []): boolean =>
   pinningHostPaths(spec).length > 0 ||
-  spec.devices.length > 0 ||
+  missingDevices(neededDevices(spec), commonDevices).length > 0 ||
   namedMachine(spec) !== undefined ||
   machineTieOf(preferringView(spec)) !== undefined;
 

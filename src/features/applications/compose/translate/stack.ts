@@ -112,7 +112,9 @@ export function translateProject(project: Project, plan = planMounts(project, se
   const sorted = sortMounts(project);
   const draft = translateMounted(project, plan, sorted);
   const specs = draft.tasks.map(({ spec }) => spec);
-  const tied = specs.filter(isTiedToItsMachine).map(({ group, name }) => group ?? name);
+  const tied = specs
+    .filter((spec) => isTiedToItsMachine(spec, project.commonDevices))
+    .map(({ group, name }) => group ?? name);
   let isChanged = false;
   for (const { service = '', group, name } of specs) {
     const mounts = sorted.get(service);
