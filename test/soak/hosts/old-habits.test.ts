@@ -116,6 +116,17 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     });
 
     describe.skipIf(lacks('soak'))('with more projects', () => {
+      it('a small folder goes on in a project that was moved', async () => {
+        await sh('here', 'mkdir -p config; echo 1 | tee config/own config/app');
+        await create('here', { app: box({ volumes: ['./config:/config'] }) }, { name: 'moved' });
+        await sh('here', 'task-org adopt -y');
+        await sh('.', "mv here there; echo 2 >there/config/own; task-org exec moved-app sh -c 'echo 3 >/config/app'");
+        expect(await sh('there', 'task-org up -d >/dev/null; task-org exec app cat /config/own; cat config/*')).toBe(
+          '2\n3\n2',
+        );
+        expect(await sh('there', 'task-org volume mounts')).not.toContain('/here/');
+      });
+
       it('a project that is down gets the present files of a shared folder and a shared volume', async () => {
         const media = `${lab.homeInside}/media`;
         await sh('.', 'mkdir -p media/new; docker volume create both');

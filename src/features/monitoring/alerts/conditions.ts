@@ -37,7 +37,7 @@ export const faultAlerts = ({ name, faults = [] }: Pick<NodeView, 'name' | 'faul
   faults.flatMap(({ kind, cause, remedy, stacks }) => {
     const raise = (text: string, id: string): Alert =>
       alert('machine.fault', name, `machine ${name}: ${text}`, `${name}/${id}`);
-    const about = (stack: string): string => `${stack} runs under Docker again, on old data; ${remedy}`;
+    const about = (stack: string): string => `${stack} runs under Docker again, beside the cluster; ${remedy}`;
     return kind === ORIGINAL_FAULTS.containers && stacks !== undefined
       ? stacks.map((stack) => raise(about(stack), `${kind}/${stack}`))
       : raise(`${cause}; ${remedy}`, kind);

@@ -14,6 +14,7 @@ const subject = {
     { name: 'shopdb', service: 'db', task: 'shop-db', keepsName: false },
     { name: 'web', service: 'web', task: 'shop-web', keepsName: true },
   ],
+  folders: ['/home/shop/db'],
   data: [
     { path: '/srv/shop/data', dockerVolume: 'shop_data', place: 'db:/data', inBackup: 'shop-db:volume/v' },
     { path: '/var/lib/docker/volumes/shop_files/_data', dockerVolume: 'shop_files', place: 'db:/files' },
@@ -50,6 +51,18 @@ it.each([
   ['docker compose -f /srv/shop/compose.yaml pull', '/bin/T compose -f /srv/shop/compose.yaml pull'],
 ])('replaces %s', (command, expected) => {
   expect(inCron(command)).toMatchObject([{ line: 2, replacement: `0 3 * * * root ${expected}`, notes: [] }]);
+});
+
+it.each([
+  ['restic backup -x /home', 1],
+  ['rsync -aHx / nas:/b', 1],
+  ['tar --one-file-system -cf /b/a.tar /home/shop', 1],
+  ['restic backup -x /home /home/shop/db', 0],
+  ['tar -xf /b/a.tar -C /home', 0],
+  ['rsync -a --exclude x /home nas:/b', 0],
+])('tells whether %s skips a live folder', (command, count) => {
+  const notes = inCron(command).flatMap((one) => one.notes);
+  expect(notes.filter((note) => note.includes('would skip /home/shop/db'))).toHaveLength(count);
 });
 
 it.each([

@@ -73,7 +73,7 @@ export class OriginalsWatch {
     const stacks = [...new Set(found.map(({ stack }) => stack))].slice(0, FAULT_LIMITS.stacks);
     return {
       affects: [],
-      cause: `${shortList(names, 1)} of an adopted project ${names.length > 1 ? 'run' : 'runs'} under Docker again, on old data`,
+      cause: `${shortList(names, 1)} of an adopted project ${names.length > 1 ? 'run' : 'runs'} under Docker again, beside the cluster`,
       remedy: `on that machine: docker update --restart=no ${words}; docker stop ${words}`,
       // Earlier releases drop facts that have the field `stacks`.
       ...(clusterSupports(this.#deps.state(), 12) && { stacks }),

@@ -178,6 +178,10 @@ export async function scriptsOf(plan: Plan, program: string): Promise<ScriptAdvi
     directory: prepared.project.directory,
     program,
     containers: named,
+    folders: [
+      ...copies.flatMap(({ source, dockerVolume }) => (dockerVolume === undefined && source) || []),
+      ...new Set(plan.choices.folderLinks?.map(({ hostPath }) => hostPath)),
+    ],
     data,
   });
 }

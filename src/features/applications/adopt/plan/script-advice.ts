@@ -1,4 +1,5 @@
 import { basename } from 'node:path';
+import { isWithin } from '#model/host-access.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { pathsIn, type ScriptLine, wordsIn } from './script-lines.ts';
 
@@ -16,6 +17,7 @@ const STATE_VERBS = ['restart', 'start', 'stop'];
 const CONTROL_VERBS = [...STATE_VERBS, 'kill', 'pause', 'unpause', 'rm', 'update'];
 /** These paths are ignored, because too many scripts name them for other reasons. */
 const COMMON = ['/', '/*', '/tmp', '/var', '/var/lib'];
+const ONE_FILE_SYSTEM = /\s--one-file-system\b|\b(rsync|restic|borg|cp)\s([^;&|]*\s)?-[a-zA-Z]*x/;
 
 export interface ScriptSubject {
   readonly name: string;
@@ -29,6 +31,8 @@ export interface ScriptSubject {
     /** The cluster's container gets this name. */
     readonly keepsName: boolean;
   }[];
+  /** The paths that are mounts of live folders, or may become such. */
+  readonly folders?: readonly string[];
   /** The Docker volumes that are no longer used. `place` is `SERVICE:PATH`. */
   readonly data: readonly {
     readonly path: string;
@@ -77,6 +81,7 @@ export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSub
     if (isCompose && (directories.length > 1 || /[*$]/.test(directories[0] ?? '')))
       notes.push('it visits several folders, so change it only once all their projects are adopted');
     notes.push(...describeData(text.replace(NO_PATHS, ''), line, subject, stopping.has(file)));
+    notes.push(...describeSkipped(line, subject));
     if (replacement === text && notes.length === 0) return [];
     return { file, line: number, text, notes, ...(replacement !== text && { replacement }) };
   });
@@ -152,6 +157,14 @@ function pathsUsed(text: string, line: ScriptLine): string[] {
     return pathsIn([...operands, isCreating ? '' : '.'].join(' '), { ...line, directories: pathsIn(directory, line) });
   });
   return [...pathsIn(first, line), ...moved].filter((path) => !COMMON.includes(path));
+}
+
+/** A tool that stays on one file system takes a mount below its paths for an empty directory. */
+function describeSkipped(line: ScriptLine, { folders = [] }: ScriptSubject): string[] {
+  const paths = ONE_FILE_SYSTEM.test(line.text) ? pathsIn(line.text, line) : [];
+  return folders
+    .filter((folder) => !paths.includes(folder) && paths.some((path) => isWithin(folder, path)))
+    .map((folder) => `it stays on one file system, so it would skip ${folder}; name that path too`);
 }
 
 /** Returns a note for each adopted volume that the line uses. `stops` is true if the script stops containers. */

@@ -91,8 +91,8 @@ export async function planLiveBinds(
         },
       );
     if (hasTwin && isWanted) note(`${source} gets no files from the cluster; they are in ${twin.directory}`);
-    // The same path on another machine, or in another copy of the project, is not the folder that was adopted.
-    const isElsewhere = adoptedFrom !== undefined && !isAdopting && present === undefined && kind !== 'live';
+    // The same path on another machine is not the folder that was adopted.
+    const isElsewhere = adoptedFrom !== undefined && !isAdopting && (present ?? twin) === undefined && kind !== 'live';
     const isAbsent = importedFrom !== undefined && !imported.includes(source) && !existsSync(source) && kind !== 'live';
     // `adopt` has shown the path in its plan, and the owner has asked for any other import.
     const isBind = isAdopting || present !== undefined || path === undefined || !isSystemPlace(directory, home);
@@ -115,7 +115,10 @@ export async function planLiveBinds(
       const copiedAt = isCopiedNow ? since : 0;
       const request = folders.requestFor({ stack, volume, directory, isRelative, holdsProject, copiedAt }, specs);
       if (request === undefined) return;
-      if (twin !== undefined && !existsSync(twin.directory)) await folders.unmountFolder(client, twin.directory);
+      // A synchronized folder that has moved keeps its base, so the peer replaces that entry itself.
+      const keepsBase = present === undefined && twin?.mode === 'synced' && request.mode === 'synced';
+      if (twin !== undefined && !existsSync(twin.directory) && !keepsBase)
+        await folders.unmountFolder(client, twin.directory);
       await folders.makeLive(client, request, { deliversChanges: isCopiedNow });
     });
   }

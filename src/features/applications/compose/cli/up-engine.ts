@@ -167,12 +167,12 @@ function engineWarnings(
     containers.filter(applies).map(({ name }) => name);
   return [
     ...advise(
-      'Docker still runs this project, with its ports and its own data; move it in with task-org adopt, or stop it',
+      'Docker still runs this project, with its ports and data; move it in with task-org adopt, or stop it',
       'stop',
       where((one) => one.isRunning),
     ),
     ...advise(
-      "a reboot would start Docker's containers again, on old data; prevent that",
+      "a reboot would start Docker's containers again, beside the cluster's; prevent that",
       'update --restart=no',
       where((one) => one.restart === 'always'),
     ),

@@ -134,9 +134,19 @@ export class Folders {
       const known = this.#entries.get(request.directory)?.folder;
       const wanted = await (request.volume === undefined ? this.#ofTask(request, known) : this.#ofBind(request, known));
       const folder = withPlace(this.#ctx.driver.peer.state(), wanted);
+      if (known === undefined && !isMount(folder)) await this.#takeOverMoved(folder);
       if (!sameValue(folder, known)) await this.#put(folder, known);
     });
     await this.settle();
+  }
+
+  /** A synchronized folder of the same data whose path is gone has moved here, or was replaced by this one. */
+  async #takeOverMoved(folder: Folder): Promise<void> {
+    for (const one of this.#folders()) {
+      if (isMount(one) || one.volume !== folder.volume || existsSync(one.directory)) continue;
+      await this.synced.moveBase(one, { ...one, directory: folder.directory });
+      this.#stop(one.directory);
+    }
   }
 
   /** Replaces a synchronized folder, whose edits have all been delivered, by a mount. */

@@ -127,7 +127,8 @@ function obstacle(
   const host = trees.host.get('');
   const volume = trees.volume.get('');
   if (volume === undefined) return 'its volume does not have it';
-  if (!project.isPresent && !(isKnown && host)) return `${session.projectFile ?? 'the directory above it'} is missing`;
+  if (!project.isPresent && !(isKnown && host))
+    return `${session.projectFile ?? 'the directory above it'} is missing; if it has moved, run task-org up there`;
   if (host === undefined) return fill ? undefined : 'it is missing; task-org up fills it from the cluster';
   return host.kind === volume.kind ? undefined : `it is not a ${volume.kind}, as it is in its volume`;
 }

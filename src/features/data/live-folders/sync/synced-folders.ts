@@ -1,11 +1,11 @@
 import { hash } from 'node:crypto';
-import { rm } from 'node:fs/promises';
+import { rename, rm } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import type { PeerNotice } from '#core/peer/types.ts';
 import { retry } from '#driver/retry.ts';
 import { dataSetOf, newestBackup } from '#model/backups.ts';
-import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { hasCode, ignoreEnoent, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { CheckResult } from '#model/machine-faults.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
@@ -101,6 +101,12 @@ export class SyncedFolders {
   async remove(folder: Folder): Promise<void> {
     await this.stop(folder.directory);
     await rm(this.#stateFile(folder), { force: true });
+  }
+
+  /** Stops a folder, and leaves its base to another. */
+  async moveBase(from: Folder, to: Folder): Promise<void> {
+    await this.stop(from.directory);
+    await rename(this.#stateFile(from), this.#stateFile(to)).catch(ignoreEnoent);
   }
 
   statusOf(directory: string): SyncStatus | undefined {
