@@ -150,7 +150,7 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     const [backup] = await listed<BackupView>('backup', 'ls', await setOf(`${ROOT}/fits`));
     expect(backup?.holders).toEqual(['node1', 'node2']);
     await shell(3, `echo later >${ROOT}/fits/b`);
-    await succeed(1, ['backup', 'now', backup?.set ?? '']);
+    await succeed(1, ['backup', 'now', 'large-fits']);
     expect(await taskOrg(1, ['backup', 'verify', backup?.set ?? ''])).toContain('ok (restore only)');
     await succeed(2, ['volume', 'cp', 'large-fits:/data', '/var/lib/fits']);
     expect(await shell(2, 'cd /var/lib/fits; md5sum a b; rm a')).toBe(await shell(3, `cd ${ROOT}/fits; md5sum a b`));

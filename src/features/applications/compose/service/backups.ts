@@ -110,7 +110,7 @@ async function dataOf(api: ApiContext, name: string) {
         ...writtenHostPaths(task.spec),
         ...writtenShares(task.spec),
       ];
-      return paths.length === 0 ? [] : `${paths.join(', ')} of ${task.spec.name} is left out: it is not backed up`;
+      return paths.length === 0 ? [] : `${paths.join(', ')} of ${task.spec.name} is left out: it is in no volume`;
     }),
   ];
   return { tasks, slots, warnings };

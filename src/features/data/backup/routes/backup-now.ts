@@ -1,3 +1,4 @@
+import { hostPathsWithData, isBackupRefused } from '#core/state/host-path-data.ts';
 import type { ChunkId, DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
@@ -18,6 +19,20 @@ const ATTEMPTS = 3;
 export interface BackupNowOptions {
   readonly memory?: boolean;
   readonly pin?: boolean;
+}
+
+/** The slots with the host paths that they have data in. A slot that has only those is left out. */
+export function withHostPaths({ driver: { peer } }: ApiContext, slots: readonly SlotData[]): SlotData[] {
+  const state = peer.state();
+  const all = slots.flatMap((one) => {
+    const { task, slot } = one;
+    if (task === undefined || isBackupRefused(state, task.spec)) return one;
+    const paths = hostPathsWithData({ state, facts: peer.facts() }, task, task.slots.slice(slot, slot + 1))
+      .filter(({ set }) => state.dataSets.has(set))
+      .map(({ set }) => findSlot(peer, set));
+    return paths.length > 0 && task.spec.backup === undefined ? paths : [one, ...paths];
+  });
+  return [...new Map(all.map((one) => [one.id, one])).values()];
 }
 
 /** Backs up a running slot. `warning` says why the backup, though taken, could not be pinned. */

@@ -30,7 +30,7 @@ import {
   viewVolume,
 } from '#services/api/views-data.ts';
 import { releaseHolds } from '../core-checks.ts';
-import { backUpSlot } from './backup-now.ts';
+import { backUpSlot, withHostPaths } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectNoHostPath, expectOwnData } from './own-data.ts';
 import { restoreMoved } from './restore-moved.ts';
@@ -110,16 +110,16 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
         querystring: fields({
           slot: Type.Optional(SlotNumber),
           memory: flag('with what runs in it, of the same instant (CRIU)'),
-          pin: flag('keep it until it is removed, as `backup now` does'),
+          pin: flag('as `backup now` does: keep it until it is removed, and include host paths'),
         }),
       },
     ),
     async (request) => {
-      const { slot: only } = request.query;
+      const { slot: only, pin, memory } = request.query;
       const found = findSlots(peer, request.params.task).filter(({ slot }) => only === undefined || slot === only);
       const items: BackupView[] = [];
       const warnings: string[] = [];
-      for (const slot of found) {
+      for (const slot of pin && !memory ? withHostPaths(ctx, found) : found) {
         const { backup, warning } = await backUpSlot(ctx, slot, request.query);
         items.push(backup);
         if (warning !== undefined) warnings.push(warning);
