@@ -1,5 +1,6 @@
 import { accessSync, constants } from 'node:fs';
-import { chmod, mkdir } from 'node:fs/promises';
+import { access, chmod, mkdir } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { type DataPart, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -43,6 +44,8 @@ export async function replicatedDirectory(
 ): Promise<string | undefined> {
   if (dataRoot === undefined) return undefined;
   const dir = partDirectory(dataRoot, dataSetOf(spec.name, slot), `volume/${name}`);
+  // A volume that has just been closed has no mount point, and the directory must not appear on the machine's own disk.
+  await access(dirname(dataRoot));
   // The engine's mode for a new volume, whatever the umask.
   if ((await mkdir(dir, { recursive: true })) !== undefined) await chmod(dir, 0o755);
   return dir;

@@ -121,9 +121,9 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         await create('here', { app: box({ volumes: ['./config:/config'] }) }, { name: 'moved' });
         await sh('here', 'task-org adopt -y');
         await sh('.', "mv here there; echo 2 >there/config/own; task-org exec moved-app sh -c 'echo 3 >/config/app'");
-        expect(await sh('there', 'task-org up -d >/dev/null; task-org exec app cat /config/own; cat config/*')).toBe(
-          '2\n3\n2',
-        );
+        expect(
+          await sh('there', 'task-org up -d >/dev/null 2>&1; task-org exec app cat /config/own; cat config/*'),
+        ).toBe('2\n3\n2');
         expect(await sh('there', 'task-org volume mounts')).not.toContain('/here/');
       });
 

@@ -1,7 +1,9 @@
 import type { ApiClient } from '#client/api-client.ts';
 import type { Adoption } from '#core/state/adoptions.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import type { NodeId } from '#model/ids.ts';
 import type { StackDetail } from '#features/applications/compose/schemas.ts';
+import { mountedHere, unmountCommand } from '#features/data/live-folders/client.ts';
 import { projectVolumes } from '#features/data/project-volumes/client.ts';
 import { COMPOSE } from '../docker/containers.ts';
 import { isAnonymous } from '../docker/inspection.ts';
@@ -23,6 +25,7 @@ export async function earlierData(
 ): Promise<EarlierData> {
   const { phase, node, at = Infinity } = adoption ?? {};
   if (phase === 'copying') return 'partial';
+  if (phase === 'ejected' && node !== undefined && node !== peer.id) await expectNoMountLeft(client, name, node);
   if (phase === 'failed' || phase === 'ejected') return node === peer.id ? 'outdated' : 'unknown';
   const stack = await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound);
   if (!stack) return (await projectVolumes(client, name)).length > 0 ? 'unknown' : 'none';
@@ -54,6 +57,17 @@ export async function earlierData(
     {
       hint: `${shown}; ${phase ? "Docker's data is older, so there is nothing to do" : `to replace it by Docker's project, run task-org compose -p ${name} down first`}`,
     },
+  );
+}
+
+/** The live folders of a project that was ejected on another machine return errors. */
+async function expectNoMountLeft(client: ApiClient, name: string, node: NodeId): Promise<void> {
+  const left = (await mountedHere(client)).find(({ stack, mode }) => stack === name && mode === undefined);
+  if (left === undefined) return;
+  throw new TaskOrgError(
+    'refused',
+    `${left.directory} has no files: Docker on ${await machineName(client, node)} has the present data of ${name}`,
+    { hint: `run task-org adopt there; or run ${unmountCommand(left.directory)}, and copy the files here` },
   );
 }
 

@@ -1,4 +1,4 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import { rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -22,6 +22,7 @@ import {
   serverPidFile,
   type CopyIntegrity,
 } from './control.ts';
+import { prepareMountPoint } from './mount-point.ts';
 import * as ext4 from './file-system.ts';
 import { FileSystemWatch } from './file-system-watch.ts';
 import { FuseDevice, REQUEST_MEMORY_BYTES, readInterruptedMount } from './fuse-device.ts';
@@ -228,8 +229,7 @@ export class MountedVolume {
     const file = join(savedDir(dataDir), `${this.mountId}.device`);
     this.#hold(FuseHolder.create(serverPidFile(dataDir), REQUEST_MEMORY_BYTES));
     this.#save();
-    mkdirSync(this.dir, { recursive: true });
-    writeFileSync(join(this.dir, DATA_NAME), '');
+    prepareMountPoint(this.dir);
     writeFileSync(file, '');
     const onUndo = (undo: string): void =>
       this.#log('warn', { undo }, 'e2fsck has checked a replicated volume in full');
