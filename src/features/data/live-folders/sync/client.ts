@@ -11,13 +11,6 @@ export async function flushFolders(client: ApiClient, request: FlushRequest): Pr
   if (client.isLocal) await client.json('POST', '/v1/live-folders/flush', request).catch(ignoreNotFound);
 }
 
-/** A command may flush both before and after its work. */
-const printed = new WeakMap<ApiClient, string>();
-
 /** For a command that has done its work, and whose exit code says how that went. */
 export const flushOrWarn = (client: ApiClient, request: FlushRequest): Promise<void> =>
-  flushFolders(client, request).catch((error: unknown) => {
-    const { message } = toTaskOrgError(error);
-    if (printed.get(client) !== message) printWarnings([message]);
-    printed.set(client, message);
-  });
+  flushFolders(client, request).catch((error: unknown) => printWarnings([toTaskOrgError(error).message]));
