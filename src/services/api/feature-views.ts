@@ -1,11 +1,11 @@
-import type { PlannedRoom } from '#core/space/give-way.ts';
 import type { Rejection } from '#core/scheduling/types.ts';
+import type { PlannedRoom } from '#core/space/give-way.ts';
+import type { DataSetId } from '#model/backups.ts';
 import type { Dependency } from '#model/dependencies.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { SlotView, TaskList, TaskView, WhyView } from './schemas.ts';
-import type { DataSetId } from '#model/backups.ts';
 import type { VolumeView } from './schemas-data.ts';
 
 type Rejections = readonly Pick<Rejection, 'filter'>[];
@@ -15,8 +15,8 @@ export type ProblemFields = Partial<Omit<TaskList, 'items'>>;
 
 /** What a feature adds to the common views. Each field must be in the view's schema, or it is not sent. */
 export interface ViewHook<Report = unknown> {
-  /** Asks other machines for what the records lack. `task`: no other will be shown. */
-  ask?(task?: TaskRecord): Promise<Report>;
+  /** Asks other machines for what the records lack. `task`: no other will be shown. `isFresh`: wait rather than use a cache. */
+  ask?(task?: TaskRecord, isFresh?: boolean): Promise<Report>;
   /** Of a slot and of its volume. Without `report`, from the records alone. */
   slotFields?(task: TaskRecord, slot: number, report?: Report): SlotFields;
   /** Of a data set. `task` is undefined if it has none. */
@@ -56,8 +56,8 @@ export class FeatureViews {
   }
 
   /** The same views, with what other machines report now. */
-  async ask(task?: TaskRecord): Promise<FeatureViews> {
-    return new FeatureViews(this.#hooks, await Promise.all(this.#hooks.map((hook) => hook.ask?.(task))));
+  async ask(task?: TaskRecord, isFresh = false): Promise<FeatureViews> {
+    return new FeatureViews(this.#hooks, await Promise.all(this.#hooks.map((hook) => hook.ask?.(task, isFresh))));
   }
 
   slotFields(task: TaskRecord, slot: number): SlotFields {

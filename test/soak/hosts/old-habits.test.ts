@@ -108,7 +108,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       await sh('.', 'echo last >shop/docs/b; rm -rf shop || true');
       const [, restore] = await untilStatus(/live folder .*\n {2}next: ([^;]*)/);
       await sh('.', `${restore} -y; task-org compose -p shop start --wait`);
-      expect(await sh('.', 'task-org exec shop-db cat /docs/a /docs/b')).toBe('paper\nlast');
+      expect(await sh('.', 'task-org exec shop-db cat /docs/a /docs/b 2>/dev/null')).toBe('paper\nlast');
       expect(await sh('.', 'task-org compose -p shop checkout shop; cat shop/conf/a shop/docs/b')).toMatch(
         /\ntwo\nlast$/,
       );
@@ -235,7 +235,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         );
         expect(await sh('pair', 'cat out/f')).toBe('shared');
         await sh('other', `echo 'services: {shopdb: {image: a}}' >compose.yaml`);
-        expect(await sh('other', 'task-org exec shopdb cat /docs/a')).toBe('paper');
+        expect(await sh('other', 'task-org exec shopdb cat /docs/a 2>/dev/null')).toBe('paper');
         await expect(sh('other', 'task-org stop idle')).rejects.toThrow('idle is a service of shop');
         await create('second', { a: box({}) });
         await sh('second', 'task-org adopt -y; docker compose down; task-org exec a touch /mine');

@@ -1,4 +1,5 @@
 import { coalesce } from '#driver/coalesce.ts';
+import type { FeatureContext } from '#features/context.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
 import type { MonoMs } from '#model/ids.ts';
@@ -7,7 +8,6 @@ import type { KeptContainer } from '#ports/container-layers.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { BlobService, BlobUser } from '#storage/blobs/types.ts';
-import type { FeatureContext } from '#features/context.ts';
 import { localReporter, METHOD_AT_RISK, riskViews } from './at-risk.ts';
 import { type FilesContext, METHOD_SAVE, SaveRequest } from './context.ts';
 import { containerFiles, filesFor } from './core.ts';
@@ -82,7 +82,7 @@ export function createContainerFilesService(feature: FeatureContext, blobs: Blob
       if (type === 'started' || type === 'stopped' || type === 'listing') void tidySoon();
     },
     onRequest: (method, payload) => {
-      if (method === METHOD_AT_RISK) return report().then(encodeCbor);
+      if (method === METHOD_AT_RISK) return report(payload.length > 0).then(encodeCbor);
       if (method !== METHOD_SAVE) return undefined;
       return saver.answer(readMessage(payload, checkRequest, method, MAX_REQUEST_BYTES)).then(encodeCbor);
     },

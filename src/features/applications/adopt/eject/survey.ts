@@ -3,6 +3,8 @@ import { lastHolder } from '#core/state/apply-slots.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { activeVolume, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { dataOwnersOf, stacks, stackTasks } from '#features/applications/compose/model.ts';
+import { newestSeed, withEdits } from '#features/data/project-volumes/core.ts';
 import {
   type BackupRecord,
   type ChunkId,
@@ -20,8 +22,6 @@ import { MEMBER_VOLUMES, type Volume, volumesOf } from '#model/image-volumes.ts'
 import { holdsVolume, isReproducible, ownMounts } from '#model/task-mounts.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
-import { dataOwnersOf, stacks, stackTasks } from '#features/applications/compose/model.ts';
-import { newestSeed, withEdits } from '#features/data/project-volumes/core.ts';
 import { stackDataSets } from '../core/ejection.ts';
 import { type LiveContext, listVolume } from './live-volumes.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
@@ -184,7 +184,7 @@ export async function survey(ctx: EjectContext, binds: readonly { volume: string
     if (deployed !== seed)
       result.seeds.push(...(await volumesIn(ctx, dataSetOf(deployed, 0))).map((one) => ({ ...one, volume })));
   }
-  const views = await ctx.api.views.ask();
+  const views = await ctx.api.views.ask(undefined, true);
   for (const task of tasks.filter(({ spec }) => !spec.oneOff)) {
     const { name, service, image } = task.spec;
     const machines = new Set(task.slots.flatMap((slot) => lastHolder(task, slot) ?? []));
