@@ -1,11 +1,11 @@
-import type { Rejection } from '#core/scheduling/types.ts';
 import type { PlannedRoom } from '#core/space/give-way.ts';
-import type { DataSetId } from '#model/backups.ts';
+import type { Rejection } from '#core/scheduling/types.ts';
 import type { Dependency } from '#model/dependencies.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { SlotView, TaskList, TaskView, WhyView } from './schemas.ts';
+import type { DataSetId } from '#model/backups.ts';
 import type { VolumeView } from './schemas-data.ts';
 
 type Rejections = readonly Pick<Rejection, 'filter'>[];

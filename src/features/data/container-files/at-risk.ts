@@ -1,9 +1,9 @@
 import { type Static, Type } from 'typebox';
 import { within } from '#adapters/docker/waiting.ts';
-import { lastHolder } from '#core/state/apply-slots.ts';
 import { hasLeftMachine } from '#core/state/restarts.ts';
-import { BOOT_LIMITS } from '#model/boot-protocol.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { BOOT_LIMITS } from '#model/boot-protocol.ts';
+import { lastHolder } from '#core/state/apply-slots.ts';
 import type { NodeId } from '#model/ids.ts';
 import { CONTAINER_FILES_VERSION, MAX_DATA_PLACES } from '#model/own-files.ts';
 import { Closed, checker, SlotNumber, Str, TaskIdSchema } from '#model/record-schemas.ts';

@@ -1,5 +1,4 @@
 import { coalesce } from '#driver/coalesce.ts';
-import type { FeatureContext } from '#features/context.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
 import type { MonoMs } from '#model/ids.ts';
@@ -8,6 +7,7 @@ import type { KeptContainer } from '#ports/container-layers.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { BlobService, BlobUser } from '#storage/blobs/types.ts';
+import type { FeatureContext } from '#features/context.ts';
 import { localReporter, METHOD_AT_RISK, riskViews } from './at-risk.ts';
 import { type FilesContext, METHOD_SAVE, SaveRequest } from './context.ts';
 import { containerFiles, filesFor } from './core.ts';

@@ -3,8 +3,6 @@ import { lastHolder } from '#core/state/apply-slots.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { activeVolume, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { dataOwnersOf, stacks, stackTasks } from '#features/applications/compose/model.ts';
-import { newestSeed, withEdits } from '#features/data/project-volumes/core.ts';
 import {
   type BackupRecord,
   type ChunkId,
@@ -22,6 +20,8 @@ import { MEMBER_VOLUMES, type Volume, volumesOf } from '#model/image-volumes.ts'
 import { holdsVolume, isReproducible, ownMounts } from '#model/task-mounts.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
+import { dataOwnersOf, stacks, stackTasks } from '#features/applications/compose/model.ts';
+import { newestSeed, withEdits } from '#features/data/project-volumes/core.ts';
 import { stackDataSets } from '../core/ejection.ts';
 import { type LiveContext, listVolume } from './live-volumes.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
