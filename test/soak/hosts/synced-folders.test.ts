@@ -82,6 +82,29 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('synchronized folders', { timeo
     await eventually('grep -x fourth work/started');
   });
 
+  it.each([
+    ['failed', 'task-org up -d --wait || true', 'false'],
+    [
+      'interrupted',
+      "(task-org up -d --wait >said 2>&1 &); until grep -q create said; do sleep 0.05; done; pkill -INT -f 'task-org.js.* up '",
+      'sleep 999',
+    ],
+    ['unstarted', 'task-org up --no-start; task-org compose start app', 'true'],
+  ])('keeps the folders of an up that is %s', async (name, up, command) => {
+    const services = {
+      app: {
+        image: BUSYBOX_IMAGE,
+        command: ['sh', '-c', 'echo written >/small/a; echo 18 >/db/PG_VERSION; sleep 999'],
+        stop_signal: 'SIGKILL',
+        volumes: ['./small:/small', './db:/db'],
+      },
+      other: { image: BUSYBOX_IMAGE, command, stop_signal: 'SIGKILL', healthcheck: { test: 'false', interval: '1m' } },
+    };
+    await sh(`mkdir ../${name}; cd ../${name}; echo '${JSON.stringify({ services })}' >compose.yaml; ${up}`);
+    await eventually(`cd ../${name}; grep -x written small/a; grep -x 18 db/PG_VERSION`);
+    await sh(`task-org compose -p ${name} down -v -y`);
+  });
+
   it('goes on after a failover, and delivers the edits made during it', async () => {
     const [, host] = /node(\d)/.exec(await sh('task-org ps | grep site-app')) ?? [];
     await lab.kill(Number(host));

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { isRoot } from '#client/local-peer.ts';
-import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import * as folders from '#features/data/live-folders/client.ts';
@@ -42,6 +42,11 @@ export interface LiveBinds {
   beforeDeployment(): Promise<void>;
   /** Takes the volumes whose files were not delivered, and the time since which the cluster may lack changes of the others. */
   afterDeployment(undelivered: readonly string[], copiedAt: number): Promise<void>;
+  /**
+   * In its place, if the services may not have started. A mount would hide the files until they do, so each folder is synchronized. The
+   * peer makes it a mount later, if it must be one. Never rejects.
+   */
+  afterUnfinished(undelivered: readonly string[], copiedAt: number): Promise<void>;
 }
 
 interface Options {
@@ -65,7 +70,7 @@ export async function planLiveBinds(
   const listed = await folders.mountedHere(client);
   const home = await folders.realDirectory(project.directory);
   const released: string[] = [];
-  const steps: LiveBinds['afterDeployment'][] = [];
+  const steps: ((undelivered: readonly string[], since: number, isUnfinished?: true) => Promise<void>)[] = [];
   for (const holding of client.isLocal ? Map.groupBy(draft.holdings, ({ volume }) => volume).values() : []) {
     const { volume, path, importedFrom, adoptedFrom, isData, isMounted } = holding[0] as (typeof holding)[number];
     const source = path ?? importedFrom ?? adoptedFrom;
@@ -106,7 +111,8 @@ export async function planLiveBinds(
       continue;
     const holdsProject = project.files.some((file) => isWithin(file, source));
     const isRelative = project.relativePaths.has(source) && kind !== 'live';
-    steps.push(async (undelivered, since) => {
+    steps.push(async (undelivered, since, isUnfinished) => {
+      if (isUnfinished && (kind === 'live' || (present ?? twin) !== undefined)) return;
       // The owner has yet to decide what becomes of the files, which must stay in view until then.
       if (undelivered.includes(volume) && present === undefined && kind !== 'live') return;
       const isCopiedNow =
@@ -115,6 +121,8 @@ export async function planLiveBinds(
       const copiedAt = isCopiedNow ? since : 0;
       const request = folders.requestFor({ stack, volume, directory, isRelative, holdsProject, copiedAt }, specs);
       if (request === undefined) return;
+      if (isUnfinished)
+        return await folders.makeLive(client, { ...request, mode: 'synced' }, { deliversChanges: false });
       // A synchronized folder that has moved keeps its base, so the peer replaces that entry itself.
       const keepsBase = present === undefined && twin?.mode === 'synced' && request.mode === 'synced';
       if (twin !== undefined && !existsSync(twin.directory) && !keepsBase)
@@ -131,6 +139,12 @@ export async function planLiveBinds(
     afterDeployment: async (undelivered, copiedAt) => {
       for (const step of steps) await step(undelivered, copiedAt);
       if (steps.length > 0) await folders.flushFolders(client, { stack, fill: true });
+    },
+    afterUnfinished: async (undelivered, copiedAt) => {
+      for (const step of steps)
+        await step(undelivered, copiedAt, true).catch((error: unknown) =>
+          printWarnings([toTaskOrgError(error).message]),
+        );
     },
   };
 }

@@ -164,13 +164,16 @@ export async function up(
   else
     for (const step of result.steps)
       (flags.dependenciesOf === undefined ? print : note)(`${step.task} ${describeAction(step)}`);
-  if (flags.start === false) return;
+  // Edits of a bind that has data already are merged only at its service's start.
+  const unmerged = [...binds.undelivered, ...binds.view.map(({ volume }) => volume)];
+  const leaveUnfinished = async (): Promise<void> => await live?.afterUnfinished(unmerged, since);
+  if (flags.start === false) return await leaveUnfinished();
   const timeoutMs = flags.waitTimeout === undefined ? undefined : flags.waitTimeout * 1000;
   const isAttached = !flags.detach && !flags.wait;
   const restarted = result.steps.filter(({ action }) => action === 'restart').map(({ task }) => task);
   const names = [...draft.tasks.map(({ spec }) => spec.name), ...restarted];
   const untilStarted = async (): Promise<void> => {
-    await waitForStack(client, project.name, names, {
+    const started = waitForStack(client, project.name, names, {
       healthy: flags.wait === true,
       mayExit: isAttached,
       jobs: draft.tasks.flatMap(({ spec }) => requiredJobsOf(spec)),
@@ -179,8 +182,27 @@ export async function up(
       timeoutMs,
       steps: result.steps,
     });
+    await onEarlyEnd(started, isAttached ? [] : ['SIGINT', 'SIGTERM', 'SIGHUP'], leaveUnfinished);
     await binds.report();
     await live?.afterDeployment(binds.undelivered, since);
   };
   await (isAttached ? attach(client, project, { named, flags, untilStarted }) : untilStarted());
+}
+
+/** Runs `finish` if `work` fails, or before one of these signals ends the command. */
+async function onEarlyEnd(
+  work: Promise<unknown>,
+  signals: NodeJS.Signals[],
+  finish: () => Promise<void>,
+): Promise<void> {
+  const onSignal = (signal: NodeJS.Signals): void => void finish().finally(() => process.kill(process.pid, signal));
+  for (const signal of signals) process.once(signal, onSignal);
+  try {
+    await work;
+  } catch (error) {
+    await finish();
+    throw error;
+  } finally {
+    for (const signal of signals) process.off(signal, onSignal);
+  }
 }
