@@ -86,7 +86,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('synchronized folders', { timeo
     ['failed', 'task-org up -d --wait || true', 'false'],
     [
       'interrupted',
-      "(task-org up -d --wait >said 2>&1 &); until grep -q create said; do sleep 0.05; done; pkill -INT -f 'task-org.js.* up '",
+      "touch said; task-org up -d --wait >said 2>&1 & until grep -q 'other:' said; do sleep 0.05; done; kill $(pgrep -P $! || echo $!)",
       'sleep 999',
     ],
     ['unstarted', 'task-org up --no-start; task-org compose start app', 'true'],

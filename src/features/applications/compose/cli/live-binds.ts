@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { mkdir } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { isRoot } from '#client/local-peer.ts';
@@ -121,8 +122,10 @@ export async function planLiveBinds(
       const copiedAt = isCopiedNow ? since : 0;
       const request = folders.requestFor({ stack, volume, directory, isRelative, holdsProject, copiedAt }, specs);
       if (request === undefined) return;
-      if (isUnfinished)
+      if (isUnfinished) {
+        if (!existsSync(directory)) await mkdir(directory, { recursive: true });
         return await folders.makeLive(client, { ...request, mode: 'synced' }, { deliversChanges: false });
+      }
       // A synchronized folder that has moved keeps its base, so the peer replaces that entry itself.
       const keepsBase = present === undefined && twin?.mode === 'synced' && request.mode === 'synced';
       if (twin !== undefined && !existsSync(twin.directory) && !keepsBase)

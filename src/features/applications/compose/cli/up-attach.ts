@@ -43,10 +43,8 @@ export async function attach(client: ApiClient, project: Project, { named, flags
   const order = () => client.json<StackChange>('POST', `${stackRoute(name)}/stop`, body);
   const stop = async () => printWarnings((await whileNoMaster(order)).warnings ?? []);
   if (!stopsOnExit(flags)) {
-    const interrupted = (): void => {
-      note(`the project stays deployed; to remove it: task-org down -p ${name}`);
-      process.exit(130);
-    };
+    const interrupted = (): void => note(`the project stays deployed; to remove it: task-org down -p ${name}`);
+    // `untilStarted` ends the command.
     process.once('SIGINT', interrupted);
     await untilStarted().finally(() => process.off('SIGINT', interrupted));
     if (attached.length === 0) return;

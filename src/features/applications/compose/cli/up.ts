@@ -1,3 +1,4 @@
+import { constants } from 'node:os';
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
 import { isRoot } from '#client/local-peer.ts';
@@ -172,8 +173,8 @@ export async function up(
   const isAttached = !flags.detach && !flags.wait;
   const restarted = result.steps.filter(({ action }) => action === 'restart').map(({ task }) => task);
   const names = [...draft.tasks.map(({ spec }) => spec.name), ...restarted];
-  const untilStarted = async (): Promise<void> => {
-    const started = waitForStack(client, project.name, names, {
+  const start = async (): Promise<void> => {
+    await waitForStack(client, project.name, names, {
       healthy: flags.wait === true,
       mayExit: isAttached,
       jobs: draft.tasks.flatMap(({ spec }) => requiredJobsOf(spec)),
@@ -182,10 +183,11 @@ export async function up(
       timeoutMs,
       steps: result.steps,
     });
-    await onEarlyEnd(started, isAttached ? [] : ['SIGINT', 'SIGTERM', 'SIGHUP'], leaveUnfinished);
     await binds.report();
     await live?.afterDeployment(binds.undelivered, since);
   };
+  const untilStarted = (): Promise<void> =>
+    onEarlyEnd(start(), isAttached && stopsOnExit(flags) ? [] : ['SIGINT', 'SIGTERM', 'SIGHUP'], leaveUnfinished);
   await (isAttached ? attach(client, project, { named, flags, untilStarted }) : untilStarted());
 }
 
@@ -195,7 +197,8 @@ async function onEarlyEnd(
   signals: NodeJS.Signals[],
   finish: () => Promise<void>,
 ): Promise<void> {
-  const onSignal = (signal: NodeJS.Signals): void => void finish().finally(() => process.kill(process.pid, signal));
+  const onSignal = (signal: NodeJS.Signals): void =>
+    void finish().finally(() => process.exit(128 + constants.signals[signal]));
   for (const signal of signals) process.once(signal, onSignal);
   try {
     await work;
