@@ -122,6 +122,19 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     expect(await taskOrg(1, ['what-if', 'node3'])).toMatch(/notes-app.*in a backup/);
   });
 
+  it("backs up the volumes of Docker that a tool binds, without the cluster's", async () => {
+    const volumes = '/var/lib/docker/volumes';
+    await shell(3, `cd ${volumes}; mkdir plain taskorg-own; touch plain/a taskorg-own/a`);
+    await succeed(3, ['allow', '--stack', 'saver', volumes]);
+    await up('saver', { tool: idle(`${volumes}:/volumes`) });
+    const set = await setOf(volumes);
+    const files = await succeed(1, ['volume', 'files', 'saver-tool:/volumes']);
+    expect(files).toContain('plain');
+    expect(files).not.toContain('taskorg-');
+    await succeed(1, ['rm', '-f', 'saver-tool']);
+    await succeed(1, ['volume', 'rm', set, '--yes']);
+  });
+
   it('shows one instant of a folder that is written all the time', async () => {
     const count = 'i=0; while :; do i=$((i+1)); echo $i >>/data/a; echo $i >>/data/z; done';
     await up('busy', { app: { ...idle(`${ROOT}/busy:/data`), command: ['sh', '-c', count.replaceAll('$', '$$$$')] } });

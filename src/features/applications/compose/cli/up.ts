@@ -1,5 +1,5 @@
-import { constants } from 'node:os';
 import { randomBytes } from 'node:crypto';
+import { constants } from 'node:os';
 import type { ApiClient } from '#client/api-client.ts';
 import { isRoot } from '#client/local-peer.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';

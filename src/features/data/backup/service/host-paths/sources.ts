@@ -1,3 +1,4 @@
+import { readdir } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
 import { type MountEntry, readMounts } from '#adapters/host/mounts.ts';
 import { copyConstraintsOf, groupOwner } from '#core/state/groups.ts';
@@ -83,6 +84,7 @@ function policyOf(state: ClusterState, users: readonly TaskRecord[]): HostPathRe
 async function find(
   state: ClusterState,
   machine: Machine,
+  engines: readonly string[],
   path: string,
   users: readonly TaskRecord[],
 ): Promise<Found | string | undefined> {
@@ -98,7 +100,9 @@ async function find(
   if (known !== undefined && mountPoint !== known.mountPoint && isWithin(known.mountPoint, mountPoint))
     return `no disk is mounted at ${known.mountPoint}; if the files have moved for good, start anew with task-org volume rm`;
   if (found.kind === 'missing') return known && 'it is missing';
-  const isOwn = machine.ownDirectories.some((directory) => isWithin(found.path, directory));
+  const isOwn =
+    machine.ownDirectories.some((directory) => isWithin(found.path, directory)) ||
+    engines.some((engine) => isWithin(found.path, engine) && !isWithin(found.path, join(engine, 'volumes')));
   if (found.kind === 'special' || isOwn || !mayHoldData(found.path) || mayHangAt(found.path)) return undefined;
   if (found.kind === 'empty' && known === undefined) return undefined;
   return { path, realPath: found.path, mountPoint, isFile: found.file?.isFile === true, users };
@@ -107,14 +111,14 @@ async function find(
 export async function surveySources(state: ClusterState, machine: Machine): Promise<Survey> {
   const writers = writersOn(state, machine.self);
   const mounts = readMounts();
-  const engines = mounts.flatMap(({ point }) => CONTAINER_ROOT.exec(point)?.[1] ?? []);
-  const ownDirectories = [...new Set([...machine.ownDirectories, ...engines])];
+  const engines = [...new Set(mounts.flatMap(({ point }) => CONTAINER_ROOT.exec(point)?.[1] ?? []))];
+  const ownDirectories = [...machine.ownDirectories, ...(await Promise.all(engines.map(ownVolumesOf))).flat()];
   const survey: Survey = { sources: [], errors: new Map(), withoutData: new Set() };
   const found: Found[] = [];
   // The loop also visits the disks that it adds.
   for (const [path, users] of writers) {
     const set = hostPathSetOf(machine.self, path);
-    const result = await find(state, { ...machine, ownDirectories }, path, users);
+    const result = await find(state, { ...machine, ownDirectories }, engines, path, users);
     if (result === undefined) survey.withoutData.add(set);
     else if (typeof result === 'string') survey.errors.set(set, result);
     else {
@@ -122,7 +126,7 @@ export async function surveySources(state: ClusterState, machine: Machine): Prom
       for (const disk of disksBelow(result, mounts)) if (!writers.has(disk)) writers.set(disk, users);
     }
   }
-  const skipped = [...ownDirectories, ...mounts.map(({ point }) => point)];
+  const skipped = [...ownDirectories, ...engines, ...mounts.map(({ point }) => point)];
   for (const one of found) {
     const users = one.users.filter(({ spec }) => !isBackupRefused(state, spec));
     if (users.length === 0) continue;
@@ -140,6 +144,12 @@ export async function surveySources(state: ClusterState, machine: Machine): Prom
     });
   }
   return survey;
+}
+
+/** The cluster's volumes in an engine's directory. The others are the user's, and a task may bind them. */
+async function ownVolumesOf(engine: string): Promise<string[]> {
+  const names = await readdir(join(engine, 'volumes')).catch(() => []);
+  return names.filter((name) => name.startsWith('taskorg-')).map((name) => join(engine, 'volumes', name));
 }
 
 const below = (top: string, paths: readonly string[]): string[] =>
