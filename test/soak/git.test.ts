@@ -149,6 +149,8 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
         write({ ...mounting('./conf:/www'), 'old/conf/text': 'adopted' });
         await home.lab.run(1, ['sh', '-c', `cd ${home.server.work}/old && docker-compose up -d`]);
         await home.must('adopt old --yes');
+        // Otherwise an edit in this clone would reach the container before its push.
+        await home.must(`volume unmount ${home.server.work}/old/conf`);
         await push({}, 'old');
         const before = await home.containers();
         await home.must('git approve old --yes');
