@@ -71,7 +71,8 @@ describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS
       stop_signal: 'SIGKILL',
       volumes,
     });
-    const services = { a: service('posts:/p', 'tools:/bin', './site:/site'), b: service('posts:/p', './site/x:/x:ro') };
+    const a = { ...service('posts:/p', 'tools:/bin', './site:/site'), 'x-task-org': { mounts: { '/site': 'copied' } } };
+    const services = { a, b: service('posts:/p', './site/x:/x:ro') };
     await shell(
       `echo '${JSON.stringify({ services, volumes: { posts: {}, tools: {} } })}' >compose.yaml; echo 1 | tee site/x site/y`,
     );

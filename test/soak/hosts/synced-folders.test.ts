@@ -89,7 +89,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('synchronized folders', { timeo
       "touch said; task-org up -d --wait >said 2>&1 & until grep -q 'other:' said; do sleep 0.05; done; kill $(pgrep -P $! || echo $!)",
       'sleep 999',
     ],
-    ['unstarted', 'task-org up --no-start; task-org compose start app', 'true'],
+    ['unstarted', 'task-org up --no-start; echo 17 >db/PG_VERSION; task-org compose start app', 'true'],
   ])('keeps the folders of an up that is %s', async (name, up, command) => {
     const services = {
       app: {

@@ -186,6 +186,15 @@ export async function unmountFolder(client: ApiClient, directory: string, whereF
   if (keptIn !== undefined) note(`the files that it had before it became live are in ${keptIn}`);
 }
 
+/** Tells the folders of these volumes that have not been synchronized yet that the cluster got their files again. */
+export async function renewPending(client: ApiClient, volumes: readonly string[], copiedAt: number): Promise<void> {
+  for (const { isPending, directory, task, path, stack, volume = '', subPath, mode } of await mountedHere(client)) {
+    if (!isPending || !volumes.includes(volume)) continue;
+    await unmountFolder(client, directory);
+    await client.json('POST', ROUTE, { directory, task, path, stack, volume, subPath, mode, copiedAt });
+  }
+}
+
 /** Leaves the path as it was before it became live, with its outdated original. The call may be repeated. */
 export const giveBack = (client: ApiClient, directory: string): Promise<unknown> =>
   client.json('DELETE', ROUTE + queryString({ directory, inPlace: true })).catch(ignoreNotFound);

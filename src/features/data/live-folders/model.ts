@@ -71,6 +71,7 @@ export const isMount = ({ mode }: Pick<Folder, 'mode'>): boolean => mode === und
 export const FolderView = Type.Object({
   ...KNOWN,
   isConnected: Type.Boolean(),
+  isPending: Type.Optional(Type.Boolean({ description: 'it has not been synchronized yet' })),
   problem: Type.Optional(Type.String({ description: 'why it is not connected' })),
 });
 export type FolderView = Static<typeof FolderView>;

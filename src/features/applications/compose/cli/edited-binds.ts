@@ -2,6 +2,7 @@ import { relative } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { note, printWarnings } from '#terminal/output.ts';
+import { renewPending } from '#features/data/live-folders/client.ts';
 import {
   deliverMounts,
   deployedTasksOf,
@@ -37,6 +38,7 @@ export async function uploadEditedBinds(
   const deployed = (await client.get<{ items: Binds }>(`${route}/binds?${query}`).catch(ignoreNotFound))?.items ?? [];
   if (deployed.length === 0) return undefined;
   const { source } = await client.get<StackDetail>(route);
+  const since = Date.now();
   const plan = await readBinds(client, options, source, deployed).catch((error: unknown) => {
     if (!(error instanceof TaskOrgError)) throw error;
     printWarnings([`edits of relative binds are not delivered: ${error.message}`]);
@@ -50,6 +52,11 @@ export async function uploadEditedBinds(
   const seeds = new Map(delivered.holdings.flatMap(({ volume, seed }) => (seed === undefined ? [] : [[volume, seed]])));
   const edited = [...seeds].filter(([volume, seed]) =>
     deployed.some((one) => one.volume === volume && one.seed !== seed),
+  );
+  await renewPending(
+    client,
+    edited.map(([volume]) => volume),
+    since,
   );
   return { binds: edited.length > 0 ? edited.map(([volume, seed]) => ({ volume, seed })) : undefined, report };
 }

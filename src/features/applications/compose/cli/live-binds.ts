@@ -26,7 +26,9 @@ export async function livePathsOf(
   deployed: readonly DeployedTask[],
   useProject: readonly string[] = [],
 ): Promise<Set<string>> {
-  const own = (await folders.mountedHere(client)).filter(({ stack, volume }) => stack === project.name && volume);
+  const own = (await folders.mountedHere(client)).filter(
+    (one) => one.stack === project.name && one.volume && !one.isPending,
+  );
   const isDeployed = (volume = ''): boolean =>
     deployed.some(({ volumes }) => volumes.some(({ name }) => name === volume));
   const stored = own.every(({ volume }) => isDeployed(volume)) ? [] : await projectVolumes(client, project.name);
@@ -77,7 +79,11 @@ export async function planLiveBinds(
     const source = path ?? importedFrom ?? adoptedFrom;
     if (source === undefined) continue;
     const directory = await folders.realDirectory(source);
-    const present = listed.find((one) => one.directory === directory);
+    const found = listed.find((one) => one.directory === directory);
+    // Its files are uploaded again, like those of a bind that is not live.
+    const isRenewed = found?.isPending === true && found.stack === stack && path !== undefined;
+    if (isRenewed) released.push(directory);
+    const present = isRenewed ? undefined : found;
     const isReplaced = useProject.some((one) => resolve(one) === source);
     if (present !== undefined && (present.stack !== stack || (isReplaced && present.mode === undefined)))
       throw new TaskOrgError('refused', `${source} has no files of its own: it shows ${present.task}:${present.path}`, {
@@ -86,7 +92,7 @@ export async function planLiveBinds(
     const kind = declaredBindKind(project, source);
     const isWanted = isData && kind !== 'copied';
     if (present?.mode === 'synced' && (!isWanted || (path !== undefined && !isMounted))) released.push(directory);
-    const twin = listed.find((one) => one !== present && one.stack === stack && one.volume === volume);
+    const twin = listed.find((one) => one !== found && one.stack === stack && one.volume === volume);
     const hasTwin = present === undefined && twin !== undefined && !isAdopting && existsSync(twin.directory);
     if (hasTwin && kind === 'live')
       throw new TaskOrgError(

@@ -90,9 +90,11 @@ export class Folders {
   }
 
   list(): FolderView[] {
-    return [...this.#entries.values()].map(({ folder: { access: _, place: _place, ...folder }, relay }) => {
+    return [...this.#entries.values()].map(({ folder: whole, relay }) => {
+      const { access: _, place: _place, ...folder } = whole;
+      const pending = this.synced.isPending(whole) && { isPending: true };
       const problem = relay ? relay.problem : this.synced.statusOf(folder.directory)?.problem;
-      return { ...folder, isConnected: problem === undefined, ...(problem && { problem }) };
+      return { ...folder, isConnected: problem === undefined, ...(problem && { problem }), ...pending };
     });
   }
 

@@ -1,4 +1,5 @@
 import { hash } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { rename, rm } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
@@ -109,6 +110,11 @@ export class SyncedFolders {
     await rename(this.#stateFile(from), this.#stateFile(to)).catch(ignoreEnoent);
   }
 
+  /** It has no base yet, as after an `up` whose services have not started. */
+  isPending(folder: Folder): boolean {
+    return this.#entries.has(folder.directory) && !existsSync(this.#stateFile(folder));
+  }
+
   statusOf(directory: string): SyncStatus | undefined {
     return this.#entries.get(directory)?.status;
   }
@@ -134,7 +140,8 @@ export class SyncedFolders {
       if (this.#child === undefined) throw new TaskOrgError('unreachable', 'the sync process has ended');
       await unlessAborted(this.#child.call('flush', { directory, fill }), AbortSignal.timeout(FLUSH_MS.total));
     };
-    const folders = [...this.#entries.values()].filter(({ folder }) => folder.stack === stack);
+    const isDue = (folder: Folder): boolean => fill || !this.isPending(folder) || this.#usersOf(folder).some(isActive);
+    const folders = [...this.#entries.values()].filter(({ folder }) => folder.stack === stack && isDue(folder));
     const results = folders.map(({ folder: { directory }, problemSince = startedAt }) =>
       retry(() => flush(directory), { pauseMs: RETRY_MS, retryIf: retryIf(problemSince) }).then(
         () => [],
