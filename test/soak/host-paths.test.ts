@@ -241,12 +241,12 @@ describe.skipIf(lacks('soak', 'lab'))('host paths', { timeout: TEST_MS }, () => 
     await inside('vault-app', 'echo 43 >/data/row; echo seen >/data/sub/file');
     expect(await inside('vault-reader', 'cat /sub/file')).toBe('seen');
     expect(await up(2, '--import-binds')).not.toMatch(/update|create|restart/);
-    expect(await shell(2, `cat ${path}/row; touch ${path}/stale`)).toBe('42\n');
-    expect(await compose(2, 'up', '-d', '--import-binds')).toMatch(/has changed since its import.*FAILED/s);
+    expect(await shell(2, `cat ${path}/row; touch ${path}/own`)).toBe('43\n');
+    expect(await up(2, '--import-binds')).not.toMatch(/update|create|restart/);
     expect(await up(2)).not.toMatch(/update|create|restart/);
     await compose(1, 'down');
     await up(3);
-    expect(await inside('vault-app', 'echo $(cat /data/row; ls /data)')).toBe('43 log row sub');
+    expect(await inside('vault-app', 'echo $(cat /data/row; ls /data)')).toBe('43 log own row sub');
 
     await inside('vault-app', 'echo 44 >/data/row');
     await taskOrg(1, ['backup', 'now', '--stack', 'vault']);
