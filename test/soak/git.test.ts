@@ -149,8 +149,6 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
         write({ ...mounting('./conf:/www'), 'old/conf/text': 'adopted' });
         await home.lab.run(1, ['sh', '-c', `cd ${home.server.work}/old && docker-compose up -d`]);
         await home.must('adopt old --yes');
-        // Otherwise an edit in this clone would reach the container before its push.
-        await home.must(`volume unmount ${home.server.work}/old/conf`);
         await push({}, 'old');
         const before = await home.containers();
         await home.must('git approve old --yes');
@@ -158,6 +156,8 @@ describe.skipIf(lacks('lab', REGISTRY_NEEDS, ...GIT_NEEDS, 'program:sops', 'prog
         await home.must('exec old-web sh -c', '', 'printf own >/www/data');
         expect(await push({ 'old/conf/text': 'pushed' }, 'old')).toMatchObject({ state: 'deployed' });
         expect([await home.get(8203, 'text'), await home.get(8203, 'data')]).toEqual(['pushed', 'own']);
+        // Otherwise an edit in this clone would reach the container before its push.
+        await home.must(`volume unmount ${home.server.work}/old/conf`);
         await home.must('exec old-web sh -c', '', 'printf edited >/www/text');
         expect(await push({ 'old/conf/text': 'again' }, 'old')).toMatchObject({
           state: 'held',
