@@ -1,10 +1,17 @@
+import { existsSync } from 'node:fs';
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
-import { flushFolders, mountedHere, realDirectory, unmountFolder } from '#features/data/live-folders/client.ts';
+import {
+  flushFolders,
+  flushOrWarn,
+  mountedHere,
+  realDirectory,
+  unmountFolder,
+} from '#features/data/live-folders/client.ts';
 import { locate, removeProjectFiles } from '#features/data/project-volumes/client.ts';
 import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
@@ -49,8 +56,12 @@ export async function down(
   const unprotected = volumes ? await confirmDeletion(client, options, named, yes) : undefined;
   const images = rmi && !isOther && (await findImagesToRemove(client, options, rmi, []));
   const live = (await mountedHere(client)).filter(({ stack }) => stack === name);
+  // The owner may have deleted a folder, or the whole project.
+  const isWhole = live.every(({ directory, mode }) => mode === undefined || existsSync(directory));
+  const flush = (): Promise<void> =>
+    isWhole ? flushFolders(client, { stack: name }).catch(reportUnflushed) : flushOrWarn(client, { stack: name });
   // A synchronized folder keeps its files when its volume is deleted, and needs the newest ones.
-  if (volumes && live.length > 0) await flushFolders(client, { stack: name }).catch(reportUnflushed);
+  if (volumes && live.length > 0) await flush();
   note(`stopping ${name}`);
   const change = await whileElecting(() => remove(client, name, named ?? volumes, { timeout, unprotected }));
   const { tasks, warnings = [], trash, kept, isIncomplete } = change;
@@ -61,7 +72,7 @@ export async function down(
   for (const task of tasks) print(`${task} removed`);
   if (isAllDeleted)
     for (const { directory } of live) await unmountFolder(client, directory, 'its files were deleted with the volumes');
-  else if (live.length > 0) await flushFolders(client, { stack: name }).catch(reportUnflushed);
+  else if (live.length > 0) await flush();
   if (tasks.length === 0) note(`${name} has no services`);
   if (kept !== undefined) {
     note(
