@@ -7,6 +7,7 @@ import { Closed, GenerationSchema, NodeIdSchema, Str, TaskIdSchema, Whole } from
 import type { TaskRecord } from '#model/records.ts';
 import { isCopy } from '#model/task-copy.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
+import { adoptions } from './adoptions.ts';
 import { defineCommand, defineRecord } from './descriptors.ts';
 import { foldersOf } from '#model/task-mounts.ts';
 import { groupOwner } from './groups.ts';
@@ -61,6 +62,8 @@ export function cannotFailOver(state: ClusterState, own: TaskSpec, node?: NodeId
   const isReplaceable = spec.job !== undefined || spec.mode === 'global' || isCopy(spec);
   // Its folder task may fail over without it, and has to wait for its lease.
   if (foldersOf(own).length + foldersOf(spec).length > 0) return false;
+  // The service that takes its place must be able to fail over from its first moment.
+  if (adoptions.get(state, own.stack ?? '')?.phase === 'copying') return false;
   // Another task may be given the address.
   if (isReplaceable || own.oneOff || own.address !== undefined) return false;
   if (spec.onNodeLoss === 'wait') return true;

@@ -156,8 +156,8 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
           .sort();
       expect(await changes()).toEqual([
         'shop-db update (containerName, expose, restart)',
-        'shop-proxy update (restart)',
-        'shop-setup restart',
+        'shop-proxy update (onPartition, restart)',
+        'shop-setup update (onPartition)',
         'shop-web update (restart)',
         'shop-worker update (restart)',
       ]);
