@@ -1,4 +1,4 @@
-import { constants } from 'node:fs';
+import { constants, existsSync } from 'node:fs';
 import { access, lstat, readdir } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type Docker from 'dockerode';
@@ -36,6 +36,16 @@ export async function readableLayerOf(api: EngineApi, container: { readonly Id: 
   }
 }
 
+/** A power cut can bring back a container whose layer has gone to its successor. The engine cannot mount or compare it. */
+async function hasPassedLayerOn(api: EngineApi, container: { readonly Id: string }): Promise<boolean> {
+  const layer = await upperOf(api, container).catch(() => undefined);
+  if (layer === undefined || !existsSync(posix.dirname(layer))) return false;
+  return await lstat(layer).then(
+    () => false,
+    (error: unknown) => hasErrno(error, 'ENOENT'),
+  );
+}
+
 export const mountsOf = ({ Mounts, HostConfig }: Docker.ContainerInspectInfo): string[] => [
   ...Mounts.map(({ Destination }) => Destination),
   ...Object.keys(HostConfig?.Tmpfs ?? {}),
@@ -52,6 +62,7 @@ export async function openOwnFiles(api: EngineApi, id: string, signal: AbortSign
   const mounts = mountsOf(container);
   const layer = await readableLayerOf(api, container);
   if (layer !== undefined) return () => searchLayer(layer, mounts);
+  if (await hasPassedLayerOn(api, container)) return async () => ({ hasFiles: false, dataPaths: [] });
   return async () => judgeChanges(await changesOf(dockerClient(api).getContainer(id)), mounts);
 }
 

@@ -9,6 +9,7 @@ import { findInheritance, type InheritanceDependencies } from '#adapters/docker/
 import { containerBody } from '#adapters/docker/container-spec.ts';
 import type { Call, EngineApi } from '#adapters/docker/engine-api.ts';
 import { filterArchive } from '#adapters/docker/layer-archive.ts';
+import { examineOwnFiles } from '#adapters/docker/own-files.ts';
 import { StoppedContainers } from '#adapters/docker/stopped-containers.ts';
 import { clusterId, nodeId } from '#model/ids.ts';
 import { BASE_SPEC, replicaFrom } from '#test/contract/runtime-contract.ts';
@@ -46,7 +47,7 @@ async function inherited(image: string, file = 'rows') {
   const deps = { api, owner, stopped, state, removals: { discard } } as unknown as InheritanceDependencies;
   const inheritance = await findInheritance(deps, replica, new AbortController().signal);
   await inheritance?.moveInto('new');
-  return { inheritance, discard, call, rowsOf: (id: string) => readFileSync(join(root, id, file), 'utf8') };
+  return { api, inheritance, discard, call, rowsOf: (id: string) => readFileSync(join(root, id, file), 'utf8') };
 }
 
 it('moves the files to the new container, and removes the old one only after the start', async () => {
@@ -55,6 +56,13 @@ it('moves the files to the new container, and removes the old one only after the
   expect(discard).not.toHaveBeenCalled();
   inheritance?.finish();
   expect(discard).toHaveBeenCalledExactlyOnceWith('old');
+});
+
+it('finds no files in the old container if it outlasts that, and does not ask the engine', async () => {
+  const { api, call } = await inherited('first');
+  call.mockClear();
+  expect(await examineOwnFiles(api, 'old', new AbortController().signal)).toEqual({ hasFiles: false, dataPaths: [] });
+  expect(call.mock.calls.map(([{ path }]) => path)).toEqual(['/containers/old/json']);
 });
 
 it('returns them if the new container has to be removed', async () => {
