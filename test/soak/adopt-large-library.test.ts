@@ -177,7 +177,8 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
     it('gets its second copy in place of the original, also across a power cut', async () => {
       const before = usedBytes(FIRST);
       expect(await sh('task-org adopt --remove-originals -y')).toContain('1 of 2 copies in sync');
-      expect(existsSync(join(lab.paths(FIRST).home, 'photos/library'))).toBe(false);
+      // Seen from outside the host, this is the directory below the live folder.
+      expect(readdirSync(join(lab.paths(FIRST).home, 'photos/library'))).not.toContain('.task-org-original');
       // The rest of the first disk is then smaller than the library.
       await until('most is copied back', WAIT_MS, () => usedBytes(FIRST) > before - 0.3 * libraryBytes, 20);
       await cutPower(SECOND);

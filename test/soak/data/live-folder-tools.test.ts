@@ -77,7 +77,8 @@ describe.skipIf(lacks('live-folders'))('the live folder of a bind', () => {
     test.skipIf(lacks('program:rsync', 'program:python3', 'program:restic'))(
       'keeps owners, modes, links, times and attributes for rsync, tar and restic',
       async () => {
-        const differences = await sh(`${TREE}; rsync -aHX $T/tree .; ${SAME} $T/tree $V; ${SAME} $T/tree .
+        const differences =
+          await sh(`${TREE}; rsync -aHX --modify-window=-1 $T/tree .; ${SAME} $T/tree $V; ${SAME} $T/tree .
           mkdir $T/tar; tar --xattrs --format=posix -c tree | tar --xattrs -xC $T/tar; ${SAME} $T/tree $T/tar
           export RESTIC_PASSWORD=x RESTIC_REPOSITORY=$T/repo; restic -q init >/dev/null; restic -q backup tree
           restic -q restore latest --target $T/restic >/dev/null; ${SAME} $T/tree $T/restic

@@ -41,6 +41,8 @@ const SERVICES = {
   }),
   proxy: service(IDLE, { volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro', '/var/lib/vault:/vault'] }),
 };
+/** A container may be renamed without being replaced. */
+const withoutName = (container: string): string => container.replace(/ \S+$/, '');
 const OWNERS = ['shop-db', 'shop-web.volumes'];
 
 describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'program:curl'))(
@@ -93,7 +95,7 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
       );
     /** Asked of the engines. */
     async function startedContainers(): Promise<string[]> {
-      const script = `docker ps -aq | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}}'`;
+      const script = `docker ps -aq | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}} {{.Name}}'`;
       const lists = await Promise.all(HOSTS.map((host) => lab.run(host, ['sh', '-c', script])));
       return lists.join('').trim().split('\n').sort();
     }
@@ -144,10 +146,10 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
       await expectData();
       expect(await lab.run(2, ['curl', '-sS', '--noproxy', '*', `${lab.address(2)}:8080`])).toBe('web\n');
       expect(containers).toHaveLength(Object.keys(SERVICES).length);
-      expect(await startedContainers()).toEqual(containers);
+      expect((await startedContainers()).map(withoutName)).toEqual(containers.map(withoutName));
     });
 
-    it('replaces no running container on an unchanged up', async () => {
+    it('replaces only the container of a worker that becomes exclusive on an unchanged up', async () => {
       const changes = async (): Promise<string[]> =>
         (await taskOrg('compose', 'up', '--wait'))
           .trim()
@@ -162,8 +164,9 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
         'shop-worker update (restart)',
       ]);
       expect(await changes()).toEqual(['shop-setup restart']);
-      const kept = (await startedContainers()).filter((one) => containers.includes(one));
-      expect(kept).toHaveLength(Object.keys(SERVICES).length - 1);
+      const present = (await startedContainers()).join();
+      const kept = containers.filter((one) => present.includes(withoutName(one)));
+      expect(kept.map((one) => /shop-([a-z]+)/.exec(one)?.[1]).sort()).toEqual(['db', 'web', 'worker']);
     });
 
     it('keeps its data and backups when a new service shares its volumes', async () => {
