@@ -1,4 +1,3 @@
-import { BACKUP_CHECKS_VERSION, MAX_HELD } from '#model/backup-checks.ts';
 import {
   type BackupRecord,
   type BranchRecord,
@@ -21,9 +20,8 @@ import { type NodeId, wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { RETENTION_VERSION } from '#model/retention.ts';
-import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
-import { afterRestore, holdIfRewritten, shrinkage, withHold, withoutHold } from './backup-holds.ts';
+import { afterRestore, withLossHolds, withoutHold } from './backup-holds.ts';
 import { type Retention, withRetention } from './backup-retention.ts';
 import { addEvent, deleteDataSet, putDataSet } from './change.ts';
 import { seedsOfFeatures } from './descriptors.ts';
@@ -231,13 +229,12 @@ export function addNewest(
     const aside = setAside(change, others, former, 'the newest until a replica that had not started from it took over');
     if ('code' in aside) return aside;
     others = aside;
-  } else if (former !== undefined && !backup.chosen && clusterSupports(change.state, BACKUP_CHECKS_VERSION))
-    others = holdIfShrunk(change, others, former, backup);
-  if (backup.chosen) others = afterRestore(others);
-  else if (former?.root === backup.parent && clusterSupports(change.state, REWRITES_VERSION)) {
-    const everyMs = policyOfSet(change.state, known)?.everyMs ?? 0;
-    others = holdIfRewritten(change, others, { former, next: backup, everyMs });
   }
+  others = withLossHolds(change, others, {
+    former,
+    next: backup,
+    everyMs: policyOfSet(change.state, known)?.everyMs ?? 0,
+  });
   const { pinned, held, instants } = find(known, backup.root) ?? {};
   // A `shrunk` or `rewritten` hold is dropped: the data has returned to the held state.
   const kept = {
@@ -248,17 +245,6 @@ export function addNewest(
   const all = { ...others, backups: [...others.backups, { ...backup, ...kept }] };
   putDataSet(change, keep === undefined ? all : withRetention(all, keep, backupsBeingRestored(change.state)));
   return OK;
-}
-
-function holdIfShrunk(change: Change, set: DataSetRecord, former: BackupRecord, next: BackupRecord): DataSetRecord {
-  const shrunk = shrinkage(set, former, next);
-  if (shrunk === undefined) return set;
-  const { lowMark, reason } = shrunk;
-  if (reason === '') return { ...set, lowMark };
-  const held = withHold(set, former.root, { cause: 'shrunk', reason });
-  const outcome = held === set ? `is not held, because ${MAX_HELD} are already` : 'is held';
-  addEvent(change, 'backup.shrunk', set.id, `${set.id}: backup ${former.root} ${outcome}: ${reason}`);
-  return { ...held, lowMark };
 }
 
 /** Turns the newest backup into a branch, because a backup that does not descend from it replaces it. */

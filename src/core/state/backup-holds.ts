@@ -1,6 +1,7 @@
-import { type Hold, MAX_HELD } from '#model/backup-checks.ts';
+import { BACKUP_CHECKS_VERSION, type Hold, MAX_HELD } from '#model/backup-checks.ts';
 import type { BackupRecord, DataSetRecord, DataSize } from '#model/backups.ts';
-import type { Episode, Watch } from '#model/rewrites.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
+import { type Episode, REWRITES_VERSION, type Watch } from '#model/rewrites.ts';
 import { newWatch, type Step, watched, watchOf } from './backup-rewrites.ts';
 import { addEvent } from './change.ts';
 import type { Change } from './types.ts';
@@ -32,7 +33,7 @@ function isFarBelow(now: DataSize, before: DataSize, measure: keyof DataSize): b
  * Undefined unless `next` is far smaller than `former`. A queue or a log shrinks regularly, so `lowMark` records how
  * small the data has recently been. `reason` is empty for a drop that does not end far below that mark.
  */
-export function shrinkage(
+function shrinkage(
   { lowMark }: DataSetRecord,
   former: BackupRecord,
   next: BackupRecord,
@@ -90,7 +91,7 @@ export const rewriteHold = ({ lostFiles, files, goodAt }: Episode): Hold => ({
 });
 
 /** Advances the set's watch by one backup, and holds the backup from before a mass rewrite. */
-export function holdIfRewritten(change: Change, set: DataSetRecord, step: Step): DataSetRecord {
+function holdIfRewritten(change: Change, set: DataSetRecord, step: Step): DataSetRecord {
   const holdOf = (root: string): Hold | undefined => set.backups.find((one) => one.root === root)?.held;
   const { watch, alarm } = watched(watchFor(set), step, (root) => holdOf(root)?.goodAt !== undefined);
   if (alarm === undefined) return { ...set, watch };
@@ -108,4 +109,33 @@ export function holdIfRewritten(change: Change, set: DataSetRecord, step: Step):
   const outcome = isFull ? `is not held, because ${MAX_HELD} are already` : 'is held';
   addEvent(change, 'backup.rewritten', set.id, `${set.id}: backup ${root} ${outcome}: ${hold.reason}`);
   return isFull ? { ...set, watch } : marked(hold);
+}
+
+function holdIfShrunk(change: Change, set: DataSetRecord, former: BackupRecord, next: BackupRecord): DataSetRecord {
+  const shrunk = shrinkage(set, former, next);
+  if (shrunk === undefined) return set;
+  const { lowMark, reason } = shrunk;
+  if (reason === '') return { ...set, lowMark };
+  const held = withHold(set, former.root, { cause: 'shrunk', reason });
+  const outcome = held === set ? `is not held, because ${MAX_HELD} are already` : 'is held';
+  addEvent(change, 'backup.shrunk', set.id, `${set.id}: backup ${former.root} ${outcome}: ${reason}`);
+  return { ...held, lowMark };
+}
+
+export interface NewBackup {
+  /** The newest backup so far. */
+  readonly former: BackupRecord | undefined;
+  readonly next: BackupRecord;
+  /** The time between backups. */
+  readonly everyMs: number;
+}
+
+/** Updates the holds and the watch of a set that is about to get a new newest backup. `set` does not list that backup. */
+export function withLossHolds(change: Change, set: DataSetRecord, { former, next, everyMs }: NewBackup): DataSetRecord {
+  if (next.chosen) return afterRestore(set);
+  if (former === undefined || former.root !== next.parent) return set;
+  if (!clusterSupports(change.state, BACKUP_CHECKS_VERSION)) return set;
+  const checked = holdIfShrunk(change, set, former, next);
+  if (!clusterSupports(change.state, REWRITES_VERSION)) return checked;
+  return holdIfRewritten(change, checked, { former, next, everyMs });
 }
