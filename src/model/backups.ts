@@ -3,6 +3,7 @@ import type { Hold, LiveCheck } from './backup-checks.ts';
 import { compareGeneration } from './generation.ts';
 import type { LogIndex, TaskId, WallMs } from './ids.ts';
 import type { InstantMark } from './instants.ts';
+import type { PinCause } from './kept-backups.ts';
 import type {
   BackupSchema,
   ChunkIdSchema,
@@ -76,8 +77,8 @@ export interface BackupRecord extends TakenBackup {
   readonly held?: Hold;
   /** Chosen by an operator (`backup restore`, `volume promote`). Data found on a machine does not outrank it. */
   readonly chosen?: true;
-  /** A manual backup: kept until it is removed. */
-  readonly pinned?: true;
+  /** Exempt from retention. `true` for a manual backup, and for every one that was pinned before version 15. */
+  readonly pinned?: true | PinCause;
   /** The common instants of its stack that it belongs to, oldest first. Since version 14. */
   readonly instants?: readonly InstantMark[];
 }

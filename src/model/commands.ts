@@ -2,6 +2,7 @@ import { type TSchema, Type } from 'typebox';
 import { MoveCause } from './cause.ts';
 import { ImagePins } from './image-pin.ts';
 import { INCIDENT_KINDS } from './incidents.ts';
+import { PIN_CAUSES } from './kept-backups.ts';
 import { LIMITS } from './limits.ts';
 import {
   Addresses,
@@ -191,8 +192,12 @@ export const COMMAND_SCHEMAS = {
     roots: Type.Array(ChunkIdSchema, { maxItems: ROOTS }),
     all: Type.Boolean(),
   }),
-  /** Keeps a backup until it is removed. */
-  'backup.pin': define('backup.pin', { set: DataSetIdSchema, root: ChunkIdSchema }),
+  /** Keeps a backup until it is removed. `cause`, since version 15: nobody asked for it by hand. */
+  'backup.pin': define('backup.pin', {
+    set: DataSetIdSchema,
+    root: ChunkIdSchema,
+    cause: Type.Optional(Type.Enum(PIN_CAUSES)),
+  }),
   /** The proposer is short of space: removes those of `roots` that only a retention tier keeps. */
   'backup.thin': define('backup.thin', { set: DataSetIdSchema, roots: Type.Array(ChunkIdSchema, { maxItems: ROOTS }) }),
   /** A kept backup or branch becomes the newest; what was the newest is kept as a branch. */

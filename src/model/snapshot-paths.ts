@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { KEPT_FOR } from './kept-backups.ts';
 
 // What the queries of storage/paths return, as the API shows it.
 
@@ -19,7 +20,8 @@ export const SnapshotView = Type.Object({
   at: Type.Number({ description: 'epoch ms' }),
   spanMs: Type.Optional(Type.Number({ description: 'writes made up to this long after `at` may be in it too' })),
   newest: Type.Boolean({ description: 'it stands for the present data' }),
-  pinned: Flag('it is kept until it is removed'),
+  pinned: Flag('it does not expire'),
+  keptFor: Type.Optional(Type.Enum(KEPT_FOR, { description: 'why it is pinned' })),
 });
 export type SnapshotView = Static<typeof SnapshotView>;
 

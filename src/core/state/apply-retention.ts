@@ -1,4 +1,5 @@
 import { type BackupRecord, backupOf, type DataSetId } from '#model/backups.ts';
+import { PIN_CAUSES_VERSION, type PinCause } from '#model/kept-backups.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { LIMITS } from '#model/limits.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -6,19 +7,28 @@ import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { thinnable, thinnedTimes, withInstants } from './backup-retention.ts';
 import { policyOfSet } from './apply-data.ts';
 import { addEvent, putDataSet } from './change.ts';
-import type { Change, CommandOf } from './types.ts';
+import type { Change, ClusterState, CommandOf } from './types.ts';
 import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 
-/** Applies `backup.pin`: the backup becomes a manual one, which retention never removes. */
-export function backupPin(change: Change, { set, root }: CommandOf<'backup.pin'>): ApplyResult {
+/** The `cause` of a `backup.pin`, if the cluster can record it. */
+export const pinCause = (state: ClusterState, cause: PinCause | undefined): { readonly cause?: PinCause } =>
+  cause !== undefined && clusterSupports(state, PIN_CAUSES_VERSION) ? { cause } : {};
+
+/** Applies `backup.pin`: retention never removes the backup. */
+export function backupPin(change: Change, { set, root, cause }: CommandOf<'backup.pin'>): ApplyResult {
   const known = change.state.dataSets.get(set);
   const backup = backupOf(known, root);
   if (known === undefined || backup === undefined) return refused('not_found', `${set} has no backup ${root}`);
-  if (backup.pinned) return OK;
-  if ([...known.backups, ...known.branches].filter((b) => b.pinned).length >= LIMITS.pinnedBackupsPerSet)
+  // The cause that lasts longer wins. That of an update ends with its revision.
+  if (backup.pinned === true || (backup.pinned && cause === 'update')) return OK;
+  const pinned = pinCause(change.state, cause).cause ?? true;
+  if (
+    !backup.pinned &&
+    [...known.backups, ...known.branches].filter((b) => b.pinned).length >= LIMITS.pinnedBackupsPerSet
+  )
     return refused('limit', `${set} already has ${LIMITS.pinnedBackupsPerSet} manual backups`);
-  const pin = <T extends BackupRecord>(b: T): T => (b.root === root ? { ...b, pinned: true } : b);
+  const pin = <T extends BackupRecord>(b: T): T => (b.root === root ? { ...b, pinned } : b);
   putDataSet(change, { ...known, backups: known.backups.map(pin), branches: known.branches.map(pin) });
   return OK;
 }

@@ -15,7 +15,7 @@ export function viewHolds(set: DataSetRecord | undefined): HeldView[] {
 }
 
 /** Whether thinning spares the backup although it is not held. */
-export const isSpared = (set: DataSetRecord, root: string): boolean =>
+const isSpared = (set: DataSetRecord, root: string): boolean =>
   sparedBackups(set.watch).some((one) => one.root === root) && !set.backups.some((b) => b.root === root && b.held);
 
 export function viewThinning(

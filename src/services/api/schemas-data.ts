@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { KEPT_FOR } from '#model/kept-backups.ts';
 
 // The API's words for backups, branches and what would be lost.
 
@@ -149,7 +150,8 @@ export const BackupView = Type.Object({
   task: Type.String(),
   slot: Type.Number(),
   kind: Type.String({ description: 'backup | branch' }),
-  pinned: Type.Boolean({ description: 'a manual backup: kept until it is removed' }),
+  pinned: Type.Boolean({ description: 'it does not expire' }),
+  keptFor: Type.Optional(Type.Enum(KEPT_FOR, { description: 'why it is pinned' })),
   newest: Type.Boolean({ description: 'the next replica begins with it' }),
   restored: Type.Optional(Type.Boolean({ description: 'it counts as the newest, although a later one exists' })),
   at: Type.Number({ description: 'epoch ms: all that was written before is in it' }),
@@ -166,9 +168,6 @@ export const BackupView = Type.Object({
     Type.Number({ description: 'sockets, devices, mount points and subvolumes; absent: not counted' }),
   ),
   held: Type.Optional(Type.String({ description: 'why it is kept until it is released' })),
-  spared: Type.Optional(
-    Type.Boolean({ description: 'from before a loss of old data, so thinning does not remove it' }),
-  ),
   generation: Type.String(),
   reason: Type.String({ description: 'why it is a branch' }),
 });

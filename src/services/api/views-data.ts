@@ -1,5 +1,6 @@
 import { activeVolume, replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { needOfTasks } from '#model/needs.ts';
+import { keptForOf } from '#model/kept-backups.ts';
 import { copiesOf } from '#core/backup/whole-backups.ts';
 import type { WhatIf } from '#core/master/what-if.ts';
 import type { Peer } from '#core/peer/peer.ts';
@@ -18,7 +19,6 @@ import {
   partsOfDataSet,
 } from '#model/backups.ts';
 import { expectNoCopy } from './expect-no-copy.ts';
-import { isSpared } from './backup-marks.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { volumesOf } from '#model/image-volumes.ts';
@@ -133,7 +133,8 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       task: taskName,
       slot,
       kind: 'reason' in b ? 'branch' : 'backup',
-      pinned: b.pinned === true,
+      pinned: b.pinned !== undefined,
+      ...keptForOf(b.pinned),
       newest: b === newestBackup(set),
       ...(b === newestBackup(set) && b.chosen && all.some(({ at }) => at > b.at) && { restored: true }),
       at: b.at,
@@ -148,7 +149,6 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       newBytes: b.newBytes,
       ...(b.leftOut !== undefined && { leftOut: b.leftOut }),
       ...(b.held && { held: b.held.reason }),
-      ...(isSpared(set, b.root) && { spared: true }),
       generation: named(peer, formatGeneration(b.generation)),
       reason: 'reason' in b ? named(peer, b.reason) : '',
     };

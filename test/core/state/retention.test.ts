@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { retained } from '#core/state/backup-retention.ts';
 import { createThinning } from '#features/data/backup/service/thinning.ts';
 import { type BackupRecord, dataSetOf } from '#model/backups.ts';
+import { VERSION_SETTING } from '#model/cluster-version.ts';
 import { wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { DEFAULT_TIERS } from '#model/retention.ts';
@@ -127,6 +128,19 @@ describe('a manual backup', () => {
     s.run(commit('t1', 0, taken(1, G, 3, { parent: rootOf(2) })));
     for (const command of [desire('t1', 'stopped'), choose('t1', 0, 2), choose('t1', 0, 1)]) s.run(command);
     expect(s.state.dataSets.get(SET)?.backups.at(-1)).toMatchObject({ root: rootOf(1), pinned: true, chosen: true });
+  });
+  it.each([
+    [15, ['update'], 'update'],
+    [15, ['update', undefined], true],
+    [15, [undefined, 'restore'], true],
+    [15, ['update', 'restore', 'update'], 'restore'],
+    [14, ['update'], true],
+  ] as const)('is told from others in records version %i: pins for %j give %s', (version, causes, pinned) => {
+    const s = taskWith(POLICY, 2);
+    s.run({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
+    for (const cause of causes) s.run({ type: 'backup.pin', set: SET, root: rootOf(1), ...(cause && { cause }) });
+    backUp(s, 3, 9);
+    expect(s.state.dataSets.get(SET)?.backups[0]).toMatchObject({ root: rootOf(1), pinned });
   });
   it('beyond the limit displaces no other', () => {
     const s = taskWith(POLICY, 0);

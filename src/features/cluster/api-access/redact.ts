@@ -25,7 +25,7 @@ const NAMES = `active address addresses after aliases announced architecture att
   yieldsTo`;
 /** Words of a fixed set. */
 const KEYWORDS = `action affects arch as availability challenge choice cpuset defaultReplication delivery desired event failureAction
-  family fault filter health history imageHealthCheck issuer kind mode notReplicated obstacle onNodeLoss onPartition origin outcome
+  family fault filter health history imageHealthCheck issuer keptFor kind mode notReplicated obstacle onNodeLoss onPartition origin outcome
   overlap phase pinned platform policy presence protocol purpose resolution result role runtime runtimes start state stopSignal
   timeSource timezone transport type verdict via withheld`;
 /** Shown only if they are one word, because another answer may have a message under the same name. */

@@ -277,7 +277,7 @@ describe('removed backups', () => {
     for (const { key, value } of dumpState(state)) expect(checkStatePair(key, value, state.catalog).ok, key).toBe(true);
     expect(restore(id)).toEqual({ ok: true });
     expect(roots(DB)).toEqual([1, 2, 3].map(rootOf));
-    expect(state.dataSets.get(DB)?.backups.map(({ pinned }) => pinned)).toEqual([true, true, undefined]);
+    expect(state.dataSets.get(DB)?.backups.map(({ pinned }) => pinned)).toEqual([true, 'trash', undefined]);
     expect([task('shop-db'), trashContents(state)]).toEqual([before, []]);
   });
 

@@ -1,3 +1,4 @@
+import { pinCause } from '#core/state/apply-retention.ts';
 import { type Static, Type } from 'typebox';
 import { ADOPTION_VERSION, Adoption, AdoptionChoices, Attempt, adoptions } from '#core/state/adoptions.ts';
 import { dataSetOf, newestBackup } from '#model/backups.ts';
@@ -70,7 +71,13 @@ async function begin(
     await requireSaved(peer, set, signal);
     const root = newestBackup(peer.state().dataSets.get(set))?.root;
     if (root === undefined) continue;
-    await commitAndApply(api, `the earlier data of ${task}`, { type: 'backup.pin', ...metaOf(api), set, root });
+    await commitAndApply(api, `the earlier data of ${task}`, {
+      type: 'backup.pin',
+      ...metaOf(api),
+      set,
+      root,
+      ...pinCause(peer.state(), 'adoption'),
+    });
     kept.push({ task, backup: root });
   }
   await storeValues(api, name, deployment, false);

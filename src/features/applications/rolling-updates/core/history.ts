@@ -72,7 +72,7 @@ export function keepBackup(change: Change, id: TaskId, revision: number, set: Da
   // Its newest backup in the cluster can be of any age.
   if (isOffsiteOnly(ownerOf(state, set)?.task.spec)) return false;
   const owned = !backup.pinned || allKept(state).some((one) => one.set === set && one.root === root && one.owned);
-  backupPin(change, { type: 'backup.pin', by, at, set, root });
+  backupPin(change, { type: 'backup.pin', by, at, set, root, cause: 'update' });
   const withBackup = (one: Revision): Revision => ({
     ...one,
     backups: [...one.backups.filter((kept) => kept.set !== set), { set, root, owned }],

@@ -55,7 +55,8 @@ function keepElsewhere(change: Change, tasks: readonly TaskRecord[]): NonNullabl
     if (newest === undefined) continue;
     const backup = { set, root: newest.root };
     backups.push(backup);
-    if (!newest.pinned && backupPin(change, { type: 'backup.pin', by, at, ...backup }).ok) pinned.push(backup);
+    if (!newest.pinned && backupPin(change, { type: 'backup.pin', by, at, ...backup, cause: 'update' }).ok)
+      pinned.push(backup);
   }
   return { tasks: tasks.map(({ spec }) => spec.name), backups, pinned };
 }

@@ -1,4 +1,5 @@
 import { type BackupRecord, newestBackup } from '#model/backups.ts';
+import { keptForOf } from '#model/kept-backups.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { SnapshotView } from '#model/snapshot-paths.ts';
 import { findBackup, type SlotData } from '#services/api/views-data.ts';
@@ -32,7 +33,8 @@ export class Snapshots {
       at,
       ...(spanMs !== undefined && { spanMs }),
       newest: backup === newestBackup(set),
-      ...(pinned && { pinned }),
+      ...(pinned && { pinned: true }),
+      ...keptForOf(pinned),
     } as const;
     return { view, ...this.#paths.of(backup) };
   }

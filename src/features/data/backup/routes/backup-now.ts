@@ -1,8 +1,10 @@
+import { pinCause } from '#core/state/apply-retention.ts';
 import { hostPathsWithData, isBackupRefused } from '#core/state/host-path-data.ts';
 import type { ChunkId, DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
+import type { PinCause } from '#model/kept-backups.ts';
 import { offsiteOnlyError } from '#model/offsite-only.ts';
 import { RETENTION_VERSION } from '#model/retention.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
@@ -78,9 +80,21 @@ function runningOn({ id, set, task, slot }: SlotData): NodeId {
 }
 
 /** Resolves with the reason if the backup cannot be pinned. */
-export async function pinBackup(ctx: ApiContext, set: DataSetId, root: ChunkId): Promise<string | undefined> {
+export async function pinBackup(
+  ctx: ApiContext,
+  set: DataSetId,
+  root: ChunkId,
+  cause?: PinCause,
+): Promise<string | undefined> {
   if (!clusterSupports(ctx.driver.peer.state(), RETENTION_VERSION)) return 'upgrade all peers to keep manual backups';
-  const done = await ctx.driver.propose({ type: 'backup.pin', by: ctx.self, at: ctx.clock.wall(), set, root });
+  const done = await ctx.driver.propose({
+    type: 'backup.pin',
+    by: ctx.self,
+    at: ctx.clock.wall(),
+    set,
+    root,
+    ...pinCause(ctx.driver.peer.state(), cause),
+  });
   if (done.ok && !done.result.ok) return `${done.result.reason}; see task-org backup rm`;
   expectOk(done, `the backup of ${set} was taken, but not marked as manual`);
   return undefined;

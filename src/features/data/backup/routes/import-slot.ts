@@ -41,7 +41,7 @@ export async function importIntoSlot(
       const { isAddition, plan: _, ...backup } = await stage();
       const newest = newestBackup(ctx.driver.peer.state().dataSets.get(set))?.root;
       const former = isAddition || newest === backup.root ? undefined : newest;
-      const obstacle = former && (await pinBackup(ctx, set, former));
+      const obstacle = former && (await pinBackup(ctx, set, former, 'restore'));
       if (obstacle) unpinned.push(`the data from before will expire like an automatic backup: ${obstacle}`);
       view = { backup: backup.root, files: backup.files, sizeBytes: backup.sizeBytes, ...(former && { former }) };
       return [{ type: 'backup.commit', ...metaOf(ctx), taskId: task.id, slot, set, backup, laidIn: true }];

@@ -65,7 +65,8 @@ async function discard(
     throw new TaskOrgError('refused', `the replicated volume of ${set} has newer data than this backup`, {
       hint: `deploy its task again first, or delete all of its data with task-org volume rm ${set}`,
     });
-  const stays = (backup: BackupRecord): boolean => keepManual === true && backup.pinned === true && 'reason' in backup;
+  const stays = (backup: BackupRecord): boolean =>
+    keepManual === true && backup.pinned !== undefined && 'reason' in backup;
   let change = unchanged(ctx);
   for (const { root } of chosen.filter(stays))
     change = await proposeCommand(ctx, 'discard', unbranchBackup, { set, root });

@@ -16,7 +16,7 @@ import {
 // Brings back the entries that stop and start no task: single backups, secrets and configs.
 
 /**
- * The present set with the trashed backups and branches. A backup returns as a manual one, since retention could otherwise delete it
+ * The present set with the trashed backups and branches. A backup returns pinned, since retention could otherwise delete it
  * at once. It becomes the newest only where it was that before: if no task has had the data since.
  */
 function merged(state: ClusterState, trashed: DataSetRecord): DataSetRecord {
@@ -34,7 +34,7 @@ function merged(state: ClusterState, trashed: DataSetRecord): DataSetRecord {
     else if (newest === undefined) branches.push({ ...older, index: state.applied, reason: 'taken from the trash' });
     else {
       const place = backups.findIndex((one) => one.at > backup.at || one === newest);
-      backups.splice(place, 0, { ...older, pinned: true });
+      backups.splice(place, 0, { ...older, pinned: older.pinned === true || 'trash' });
     }
   }
   return { ...present, backups, branches: branches.toSorted((a, b) => a.index - b.index) };

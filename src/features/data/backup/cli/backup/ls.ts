@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { completedAt } from '#model/backups.ts';
+import { describeKeptFor } from '#model/kept-backups.ts';
 import { describeBackupProgress, describeCopies } from '#services/api/copies-text.ts';
 import { describeHold } from '#services/api/hold-text.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
@@ -22,10 +23,10 @@ import type { TaskView } from '#services/api/schemas.ts';
 export const copiesOf = (v: { readonly copies: number; readonly copiesWanted: number }): string =>
   `${describeCopies(v.copies, v.copiesWanted, '/')}${v.copies < v.copiesWanted ? ' under-replicated' : ''}`;
 
-function reasonOf({ reason, held, pinned, spared }: BackupView): string {
+function reasonOf({ reason, held, keptFor }: BackupView): string {
   if (held) return `held: ${held}`;
-  if (pinned) return reason || 'manual, kept until removed';
-  return reason || (spared ? 'from before a loss of old data' : '');
+  if (reason !== '' || keptFor === undefined) return reason;
+  return keptFor === 'update' ? describeKeptFor(keptFor) : `${describeKeptFor(keptFor)}, kept until removed`;
 }
 
 export function backupColumns(options: ListOptions): Column<BackupView>[] {
