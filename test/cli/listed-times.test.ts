@@ -32,7 +32,8 @@ it("the time in a version's line chooses that version, also in the hour that rep
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   await listFiles(client, 'wiki:/data/a', { versions: true, offsite: true });
   const times = stdout.mock.calls.map(([line]) => /\d{4}-\d\d-\d\d \S+/.exec(String(line))?.[0] ?? '');
-  const chosen = times.map((at) => chooseSnapshot(placeOf(client, 'wiki'), { at, offsite: true }, completedAt));
+  const place = await placeOf(client, 'wiki');
+  const chosen = times.map((at) => chooseSnapshot(place, { at, offsite: true }, completedAt));
   expect(await Promise.all(chosen)).toEqual(snapshots.map(({ id }) => id));
   expect(stderr).toHaveBeenCalledWith(expect.stringContaining('(2026-10-25 02:30:07.900 +02:00 here)'));
 });

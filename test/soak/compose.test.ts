@@ -56,6 +56,6 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads', { timeout: 300_000 
     await app.hasUpload(1, 'last');
     await compose('down');
     await compose('down', '-v');
-    expect(await app.taskOrg(1, 'volume', 'ls', '-q')).toBe('');
+    expect(await app.taskOrg(1, 'volume', 'ls', '-aq')).toBe('');
   });
 });

@@ -86,7 +86,7 @@ describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS
     expect.soft(await taskOrg('exec', 'blog-b', 'cat', '/p/post', '/x')).toBe('old\n2\n');
     expect.soft(await taskOrg('migrate', 'blog-b')).not.toContain('FAILED');
     await taskOrg('compose', '-p', 'blog', 'down', '-v', '--yes');
-    expect.soft(await taskOrg('volume', 'ls')).not.toMatch(/blog|files-/);
+    expect.soft(await taskOrg('volume', 'ls', '-aq')).not.toMatch(/blog|files-/);
   });
 
   mountsStory(() => ({

@@ -196,7 +196,7 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
 
   it('is listed and can be deleted after its task is removed', async () => {
     await lib.cli('rm', '-f', 'lib');
-    expect(await lib.cli('volume', 'ls')).toMatch(/lib.0 .*task removed/);
+    expect(await lib.cli('volume', 'ls')).toMatch(/unused, in lib\) .*task removed/);
     await lib.cli('volume', 'rm', 'lib', '--yes');
     await lib.cli('df', '--empty-trash', '--yes');
     await until('its copies are gone', WAIT_MS, () => [1, 2, 3].every((node) => lib.copiesOn(node).length === 0));

@@ -47,10 +47,11 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
 }
 
 export async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
-  const place = placeOf(client, (await findOnHost(client, text))?.source ?? text);
+  const place = await placeOf(client, (await findOnHost(client, text))?.source ?? text);
   const { offsite, at, versions, deleted, compare, format } = flags;
   const search = flags.match || flags.search;
-  const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);
+  const chosen = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);
+  const backup = chosen ?? place.volume?.backup;
   const { items, mounts, mountPoints } = await volumesIn(place, backup);
   const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup });
   if (place.path !== '') {
@@ -86,8 +87,8 @@ const verb = (command: Command, description: string): Command =>
 export function fileCommands(volume: Command): void {
   const inAll = ['backup', 'at', 'search', 'match', 'compare'];
   const files = verb(
-    volume.command('files <task:path>'),
-    "list a folder of a task's data or of a backup; without :PATH, its volumes",
+    volume.command('files <task:path>').usage('[options] <VOLUME | TASK>[:PATH]'),
+    'list a folder of a volume, a task or a backup; for a task without :PATH, its volumes',
   )
     .option('--search <text>', 'names that contain this, at any depth')
     .addOption(
@@ -102,7 +103,11 @@ export function fileCommands(volume: Command): void {
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText(
       'after',
-      examples('task-org volume files photos:/data --at 1d', 'task-org volume files photos --deleted'),
+      examples(
+        'task-org volume files shop_uploads',
+        'task-org volume files photos:/data --at 1d',
+        'task-org volume files photos --deleted',
+      ),
     );
   clientAction(files, listFiles);
   const restore = verb(

@@ -61,3 +61,19 @@ export const trashBackups = defineCommand({
     return OK;
   },
 });
+
+/** Keeps a backup for as long as the trash does, also if it expires from its data set before. */
+export const copyBackupToTrash = defineCommand({
+  name: 'trash.copy-backup',
+  since: TRASHED_PARTS_VERSION,
+  schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema }),
+  apply: (change, { set, root }) => {
+    const known = change.state.dataSets.get(set);
+    const backup = known?.backups.find((one) => one.root === root);
+    if (known === undefined || backup === undefined) return refused('not_found', `${set} has no backup ${root}`);
+    const trashing = { ...change };
+    openTrash(trashing, { kind: 'backups', name: partsOfDataSet(set).taskName }, []);
+    trashing.trash?.keep('data', set, { id: set, taskId: known.taskId, backups: [backup], branches: [] });
+    return OK;
+  },
+});

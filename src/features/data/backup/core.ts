@@ -16,7 +16,7 @@ import { commitHostPathBackup, declareHostPath } from './core-host-paths.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
 import { recordStreamed } from './core-streamed.ts';
-import { trashBackups, trashDataSets } from './core-trash.ts';
+import { copyBackupToTrash, trashBackups, trashDataSets } from './core-trash.ts';
 import { recordInstant } from '#core/backup/instants.ts';
 import { recordRestore } from '#core/backup/record-restore.ts';
 import { recordSaved } from '#core/backup/record-saved.ts';
@@ -30,6 +30,7 @@ export {
   VOLUME_IMPORT_VERSION,
 } from './core-import.ts';
 export { EMPTIED_VERSION, HOLD_VERSION, holdBackup } from './core-checks.ts';
+export { copyBackupToTrash } from './core-trash.ts';
 export { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from './core-stack.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
@@ -104,6 +105,7 @@ export const backupCore: FeatureCore = {
     recordStreamed,
     releaseHolds,
     unbranchBackup,
+    copyBackupToTrash,
     trashBackups,
     trashDataSets,
     recordRestore,

@@ -14,7 +14,7 @@ const UNSUPPORTED_COMMANDS: Readonly<Record<string, string>> = {
   pause: 'task-org compose stop stops services',
   publish: 'task-org compose push pushes the images',
   unpause: 'task-org compose start starts stopped services',
-  volumes: 'task-org volume ls lists the data of every task',
+  volumes: 'task-org volume ls STACK lists them',
   watch: WATCH,
 };
 

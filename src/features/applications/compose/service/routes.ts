@@ -17,6 +17,7 @@ import { deploy } from './deploy.ts';
 import { filesRoutes } from './files-routes.ts';
 import { DownRequest, StackRemoval, timeout } from './lifecycle-schemas.ts';
 import { findStack } from './lifecycle.ts';
+import { namedVolumeRoutes } from './named-volume-routes.ts';
 import { authorOf } from './stored-files.ts';
 import { takeDown, takeDownServices, takeDownWithData } from './take-down.ts';
 import { viewStack } from './views.ts';
@@ -29,6 +30,7 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   deployRoutes(app, api, volumes);
   definitionRoutes(app, api, volumes);
   filesRoutes(app, api, volumes);
+  namedVolumeRoutes(app, api, volumes);
   const querystring = fields({
     volumes: flag('also delete its data and backups, which go to the trash'),
     unprotected: flag('with volumes: also delete those without backups, for good'),

@@ -11,6 +11,8 @@ import { findStored } from './stored-files.ts';
 /** All uploads of one bind share this part of their seed. */
 const withoutContent = (seed: string): string => seed.replace(/-[0-9a-f]{32}$/, '');
 
+export const bindLabel = (path: string): string => (/^(\/|\.\.(\/|$))/.test(path) ? path : `./${path}`);
+
 /** Gives volumes the names that their owner wrote. Stored names are made valid and unique with hashes. */
 export function volumeLabels(ctx: FeatureContext): ViewHook {
   const state = () => ctx.driver.peer.state();
@@ -31,7 +33,7 @@ export function volumeLabels(ctx: FeatureContext): ViewHook {
     if (!stack || !isProjectVolume(stack, name)) return seed || isImageVolumePart(`volume/${name}`) ? path : name;
     if (!/-[0-9a-f]{8}$/.test(name)) return name.slice(stack.length + 1);
     const bind = importedFrom ?? bindPath(stack, name);
-    if (bind !== undefined) return /^(\/|\.\.(\/|$))/.test(bind) ? bind : `./${bind}`;
+    if (bind !== undefined) return bindLabel(bind);
     // The owner of a group mounts it at a path that nobody wrote.
     const mounts = stackTasks(state(), stack).flatMap(({ spec }) => (spec.service ? spec.volumes : []));
     return mounts.find((one) => one.name === name)?.path ?? path;

@@ -5,11 +5,12 @@ import { inTask } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { VolumeDetail } from '#services/api/schemas-data.ts';
+import { findDataPlace } from '#terminal/named-volume.ts';
 import { bytes, printWarnings, time } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import type { Entries, FileView, MountPoint, Snapshots } from '../schemas.ts';
 
-// What the commands for files share: the place that TASK:PATH names, the choice of a snapshot, and the line for an entry.
+// What the commands for files share: the place that VOLUME:PATH or TASK:PATH names, the choice of a snapshot, and the line for an entry.
 
 export const LATEST = '0s';
 
@@ -32,14 +33,16 @@ export interface Flags {
   readonly partOfDatabase?: true;
 }
 
-export type Place = ReturnType<typeof placeOf>;
+export type Place = Awaited<ReturnType<typeof placeOf>>;
 
-export function placeOf(client: ApiClient, text: string) {
-  const [task = '', path = ''] = text.split(/:(.*)/s);
-  const base = `/v1/volumes/${encodeURIComponent(task)}`;
+/** `task` and `given` are as they were typed, and `path` is as the routes take it. */
+export async function placeOf(client: ApiClient, text: string) {
+  const [task = '', given = ''] = text.split(/:(.*)/s);
+  const { source, path, volume } = await findDataPlace(client, text);
+  const base = `/v1/volumes/${encodeURIComponent(source)}`;
   const get = <T>(route: string, query: Parameters<typeof queryString>[0]) =>
     client.get<T>(`${base}/${route}${queryString(query)}`);
-  return { client, task, base, get, path: path === '/' ? '' : path };
+  return { client, task, given: given || '/', volume, base, get, path: path === '/' ? '' : path };
 }
 
 export const isFrom = (id: string, target: string | undefined): boolean =>
@@ -99,8 +102,9 @@ export function describeFile(
 }
 
 /** A snapshot's volumes, with the mount points of the task that the user has named. */
-export async function volumesIn({ get, task }: Place, backup: string | undefined): Promise<Entries> {
+export async function volumesIn({ get, task, volume }: Place, backup: string | undefined): Promise<Entries> {
   const top = await get<Entries>('entries', { backup });
+  if (volume !== undefined) return { ...top, mountPoints: [{ task, at: '', path: volume.path }] };
   return {
     ...top,
     mountPoints: top.mountPoints.filter((one) => [task, task.replace(/\.\d+$/, '')].includes(one.task)),

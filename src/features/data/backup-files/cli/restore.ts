@@ -39,8 +39,8 @@ const scopeOf = (flags: Flags): Pick<Request, 'delete' | 'partOfDatabase'> => ({
   ...(flags.partOfDatabase && { partOfDatabase: true }),
 });
 
-function pathPlace(client: ApiClient, text: string): Place {
-  const place = placeOf(client, text);
+async function pathPlace(client: ApiClient, text: string): Promise<Place> {
+  const place = await placeOf(client, text);
   if (place.path !== '') return place;
   throw new TaskOrgError('invalid_input', `${text}: expected TASK:PATH`, {
     hint: `task-org restore ${quoteWord(place.task)} returns all data of a task or a Compose project`,
@@ -50,10 +50,10 @@ function pathPlace(client: ApiClient, text: string): Place {
 /** `omissions` are warnings about the entries of a folder that only earlier backups have. */
 type LastVersion = Version & { readonly omissions: readonly string[] };
 
-function describeOmission({ task, path }: Place, version: Version): string {
+function describeOmission({ task, given }: Place, version: Version): string {
   const { backup, lastSeen } = version;
   const id = lastSeen.kind === 'offsite' ? backup : shortId(backup);
-  const command = `task-org restore ${quoteWord(`${task}:${path}`)} --backup ${id}`;
+  const command = `task-org restore ${quoteWord(`${task}:${given}`)} --backup ${id}`;
   return `the ${describeFuller(version, time(completedAt(lastSeen)))}. To restore that version: ${command}`;
 }
 
@@ -67,7 +67,7 @@ async function lastVersion(place: Place, { offsite }: Flags): Promise<LastVersio
   if (all.length === 0 && !offsite) throw noBackup(set);
   const newest = Math.max(...all.map(completedAt));
   const age = all.length > 0 ? `; the newest, from ${formatTime(newest)}, lacks what was written later` : '';
-  throw new TaskOrgError('not_found', `no backup has ${path}${age}`, {
+  throw new TaskOrgError('not_found', `no backup has ${place.given}${age}`, {
     hint: offsite ? 'check the path' : 'check the path, or add --offsite',
   });
 }
@@ -109,15 +109,17 @@ async function carryOut(
   if (done.former) note(`To undo it: ${restoreCommandLine(quoteWord(text), done.former)}${deletes}${database}`);
   if (!done.isLive && !(await awaitData(place.client, [done])) && done.restarts.length === 0) return;
   for (const name of done.restarts) await untilRestarted(place.client, name, { timeoutMs: START_MS, onProgress: note });
-  note(`${place.path} is back${last?.omissions.length ? ', without the entries that only earlier backups have' : ''}.`);
+  note(
+    `${place.given} is back${last?.omissions.length ? ', without the entries that only earlier backups have' : ''}.`,
+  );
 }
 
 export async function restoreWithRestart(client: ApiClient, text: string, flags: Flags): Promise<void> {
-  const place = pathPlace(client, text);
+  const place = await pathPlace(client, text);
   const chosen = await chooseSnapshot(place, flags);
   const last = chosen === undefined ? await lastVersion(place, flags) : undefined;
   if (last?.lastSeen.newest)
-    throw new TaskOrgError('invalid_input', `${place.path} exists, so choose a version with --backup or --at`, {
+    throw new TaskOrgError('invalid_input', `${place.given} exists, so choose a version with --backup or --at`, {
       hint: `task-org volume files --versions ${text}`,
     });
   const request = { backup: last?.backup ?? chosen ?? '', ...scopeOf(flags) };
@@ -135,7 +137,7 @@ export async function restorePath(
   text: string,
   flags: Flags,
 ): Promise<readonly string[] | 'needs-version'> {
-  const place = pathPlace(client, text);
+  const place = await pathPlace(client, text);
   // The plan looks at the volume itself, so the newest backup need not be brought up to date.
   const last = (flags.backup ?? flags.at) === undefined ? await lastVersion(place, flags) : undefined;
   let request: Request = {

@@ -5,6 +5,7 @@ import { listTargets, loadSnapshotRestores } from '#features/data/offsite/cli.ts
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import { findOnHost } from '#terminal/host-path.ts';
+import { findDataPlace } from '#terminal/named-volume.ts';
 import { note } from '#terminal/output.ts';
 import { askForChoice, namesLike } from './choices.ts';
 import { withSnapshot } from './from-snapshot.ts';
@@ -20,7 +21,7 @@ async function isReadByPeers(client: ApiClient, flags: Flags): Promise<boolean> 
 }
 
 async function restoreFromLocation(client: ApiClient, text: string, flags: Flags): Promise<void> {
-  const [task = '', path = ''] = text.split(/:(.*)/s);
+  const { source: task, path } = await findDataPlace(client, text);
   if (flags.wholeDatabase)
     throw invalid(
       "--whole-database needs a backup or a target of the cluster's own",
@@ -59,7 +60,7 @@ async function expectNoHostPath(client: ApiClient, task: string, text: string): 
 
 export async function restoreOnePath(client: ApiClient, text: string, given: Flags): Promise<void> {
   const task = text.slice(0, text.indexOf(':'));
-  await requireTask(client, task);
+  await requireTask(client, (await findDataPlace(client, text)).source);
   await expectNoHostPath(client, task, text);
   const isByPeers = await isReadByPeers(client, given);
   explainInterrupt(given, isByPeers ? text : undefined);

@@ -11,6 +11,7 @@ import { readTar } from '#services/archive/tar-reader.ts';
 import { expectOwnerAllowed, unpackFiles } from '#services/archive/unpack.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { findOnHost } from '#terminal/host-path.ts';
+import { findDataPlace } from '#terminal/named-volume.ts';
 import { bytes, print, printWarnings, shortId } from '#terminal/output.ts';
 import { noteUndo } from '#terminal/replaced-data.ts';
 import type { ImportView } from '#features/data/backup/schemas.ts';
@@ -75,7 +76,7 @@ export async function upload(
 export function cpCommand(volume: Command): void {
   const command = volume
     .command('cp <from> <to>')
-    .description("copy files out of a task's newest backup, or into the data of a stopped task")
+    .description('copy files out of the newest backup of a volume or task, or into it while the task is stopped')
     .option('--backup <id>', 'out of this backup or branch')
     .option('-a, --archive', 'keep owners, hard links, attributes and all times; DIR/. copies the contents of DIR')
     .option('--whole-database', 'a copied database replaces the present one, whose other files are deleted')
@@ -83,7 +84,8 @@ export function cpCommand(volume: Command): void {
   command.addHelpText(
     'after',
     examples(
-      'task-org volume cp db:/data/dump.sql .',
+      'task-org volume cp shop_uploads:/logo.png .   # / is the top of the volume',
+      'task-org volume cp db:/data/dump.sql .        # as the task sees it',
       'task-org volume cp --backup 4x7aqz2ldm3e db:/data ./as-it-was',
       'task-org volume cp ./dump.sql db:/data/',
       'sudo task-org volume cp -a db:/var/lib/postgresql/data ./pgdata',
@@ -96,10 +98,13 @@ export function cpCommand(volume: Command): void {
     const source = inTask(inTask(from) ? ((await findOnHost(client, from))?.source ?? from) : from);
     const target = inTask(to);
     if ((source === undefined) === (target === undefined))
-      throw new TaskOrgError('invalid_input', 'expected one TASK:PATH and one path of this machine', {
+      throw new TaskOrgError('invalid_input', 'expected one VOLUME:PATH or TASK:PATH, and one path of this machine', {
         hint: 'task-org volume cp --help',
       });
-    if (source !== undefined) await copyOut(client, { path: source.path, ...kept, backup }, source.task, to);
+    if (source !== undefined) {
+      const place = await findDataPlace(client, `${source.task}:${source.path}`);
+      await copyOut(client, { path: place.path, ...kept, backup: backup ?? place.volume?.backup }, place.source, to);
+    }
     if (target === undefined) return;
     if (backup !== undefined)
       throw new TaskOrgError('invalid_input', '--backup applies only when copying out of a task', {
@@ -112,10 +117,11 @@ export function cpCommand(volume: Command): void {
     };
     const files = readFiles(isContents ? await realpath(from) : resolve(from), basename(resolve(from)), exactly);
     const databases = { wholeDatabases: wholeDatabase && 'true', partOfDatabase: partOfDatabase && 'true' };
+    const place = await findDataPlace(client, to);
     await upload(
       client,
-      target.task,
-      { path: target.path, ...kept, ...databases, ...(isContents && { contents: 'true' }) },
+      place.source,
+      { path: place.path, ...kept, ...databases, ...(isContents && { contents: 'true' }) },
       packFiles(files, (path) => path),
     );
   });
