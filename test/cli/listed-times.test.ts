@@ -3,6 +3,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { listFiles } from '#features/data/backup-files/cli.ts';
 import { chooseSnapshot, placeOf } from '#features/data/backup-files/cli/place.ts';
 import { completedAt } from '#model/backups.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { SnapshotView } from '#model/snapshot-paths.ts';
 
 const START = Date.UTC(2026, 9, 25, 0, 30);
@@ -15,6 +16,7 @@ const snapshots: SnapshotView[] = [
 const file = { path: 'data/a', kind: 'file', sizeBytes: 1, modifiedAt: START, mode: 0o644, uid: 0, gid: 0 };
 
 function get(path: string): Promise<unknown> {
+  if (path.startsWith('/v1/named-volumes')) return Promise.reject(new TaskOrgError('not_found', 'no volume'));
   const versions = snapshots.map((lastSeen) => ({ ...file, backup: lastSeen.id, lastSeen }));
   const items = path.includes('/versions') ? versions : snapshots;
   return Promise.resolve({ set: 'wiki.0', node: null, items, mountPoints: [], warnings: [] });

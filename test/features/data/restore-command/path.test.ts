@@ -8,7 +8,8 @@ it('Ctrl-C says that the restore of a path goes on, and where its result shows',
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   const kill = vi.spyOn(process, 'kill').mockReturnValue(true);
   const once = vi.spyOn(process, 'once').mockReturnValue(process);
-  const client = { get: async () => ({}), json: () => Promise.reject(new Error('ended')) } as unknown as ApiClient;
+  const get = async (route: string) => (route.startsWith('/v1/named-volumes') ? undefined : {});
+  const client = { get, json: () => Promise.reject(new Error('ended')) } as unknown as ApiClient;
   await expect(restoreOnePath(client, 'pics:/data/my trip', { backup: 'abc' })).rejects.toThrow('ended');
   const [signal, interrupt] = once.mock.calls[0] ?? [];
   interrupt?.();

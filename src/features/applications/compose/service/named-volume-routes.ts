@@ -6,7 +6,7 @@ import { NamedVolume, VolumeRemoval } from '#services/api/schemas-named-volumes.
 import { listOf } from '#services/api/schemas.ts';
 import { listing } from '#services/api/views.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { currentVolumes, viewOf } from '../core/volume-names.ts';
+import { currentVolumes, viewOf } from './volume-names.ts';
 import { NamedVolumes } from './named-volumes.ts';
 import { removeVolume } from './remove-volume.ts';
 

@@ -16,7 +16,7 @@ import type { NamedVolume } from '#services/api/schemas-named-volumes.ts';
 import { allSlotData, type SlotData } from '#services/api/views-data.ts';
 import { isBindVolume, isProjectVolume } from '#features/data/project-volumes/document.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { currentVolumes, type StoredVolume, volumeNamed } from '../core/volume-names.ts';
+import { currentVolumes, type StoredVolume, volumeNamed } from './volume-names.ts';
 import type { StoredProject } from '../files-schemas.ts';
 import { isStackData, stacks, stacksWithData } from '../model.ts';
 import { isHostPath } from './left-data.ts';

@@ -21,7 +21,7 @@ import { copyBackupToTrash } from '#features/data/backup/core.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { removeServiceData } from '../core/removal.ts';
 import { stopWavesKeepingEnded } from '../core/start-plan.ts';
-import { isCopyOf, type StoredVolume } from '../core/volume-names.ts';
+import { isCopyOf, type StoredVolume } from './volume-names.ts';
 
 // Deletes one volume that nothing mounts. The other volumes of its data set stay, with their backups.
 
