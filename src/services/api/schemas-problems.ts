@@ -19,6 +19,12 @@ export const PROBLEM_FIELDS = {
     Type.Array(Type.String(), { description: 'of each stack whose images are being updated' }),
   ),
   pausedUpdates: Type.Optional(Type.Array(Type.Object({ stack: Type.String(), problem: Type.String() }))),
+  failedDeployments: Type.Optional(
+    Type.Array(Type.Object({ stack: Type.String(), revision: Type.Number(), tasks: Type.Array(Type.String()) }), {
+      description:
+        "stacks' newest revisions on which these tasks failed and were rolled back; absent if there are none",
+    }),
+  ),
   stackCopies: Type.Optional(
     Type.Array(RunningCopy, { description: 'the temporary copies; absent if there are none' }),
   ),

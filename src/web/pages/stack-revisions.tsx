@@ -5,6 +5,7 @@ import { Difference, StackPlan, usePlan } from '../components/stack-plan.tsx';
 import { LoadedTable } from '../components/table.tsx';
 import { dateTime, NONE } from '../format.ts';
 import { v1 } from '../state/api.ts';
+import { useCluster } from '../state/cluster.ts';
 import { useList, useQuery } from '../state/query.ts';
 import { href, useParam } from '../state/router.ts';
 import { can } from '../state/session.ts';
@@ -68,6 +69,8 @@ function Rollback({ name, revision }: { name: string; revision: string }) {
 
 export function StackRevisions({ name }: { name: string }) {
   const query = useList<StackRevision>(v1`/stacks/${name}/revisions`);
+  const hasFailed = useCluster().failedDeployments?.some(({ stack }) => stack === name);
+  const fate = hasFailed ? 'failed, and was rolled back' : 'current';
   const [rollback] = useParam('rollback');
   const stored = query.items.flatMap(({ revision, hasFiles }) => (hasFiles ? String(revision) : []));
   const files = (one: StackRevision) => {
@@ -88,7 +91,7 @@ export function StackRevisions({ name }: { name: string }) {
             query={query}
             rows={query.items}
             columns={{
-              Revision: (one) => `${one.revision}${one === query.items[0] ? ' (current)' : ''}`,
+              Revision: (one) => `${one.revision}${one === query.items[0] ? ` (${fate})` : ''}`,
               Deployed: (one) => dateTime(one.at),
               By: (one) => one.by || NONE,
               Through: (one) => ORIGINS[one.origin],

@@ -7,6 +7,7 @@ import type { FeatureService } from '#services/feature-service.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
+import { failedDeployments } from './core/failed-deployments.ts';
 import type { Now } from './core/minimum-age.ts';
 import { pausedUpdate } from './core/plan.ts';
 import { activeUpdates, changedTasks, hasWork, stackUpdates, updateSchedules } from './model.ts';
@@ -76,7 +77,12 @@ export function createStackUpdateService(
       return update ? { stack, problem: describeUpdate(stack, update) } : [];
     });
     const updateProgress = [...activeUpdates.all(peer.state())].map(([stack, update]) => describeUpdate(stack, update));
-    return { ...(pausedUpdates.length > 0 && { pausedUpdates }), ...(updateProgress.length > 0 && { updateProgress }) };
+    const failed = failedDeployments(peer.state());
+    return {
+      ...(pausedUpdates.length > 0 && { pausedUpdates }),
+      ...(updateProgress.length > 0 && { updateProgress }),
+      ...(failed.length > 0 && { failedDeployments: failed }),
+    };
   }
 
   return {

@@ -9,6 +9,7 @@ import type { ProblemFields } from '#services/api/feature-views.ts';
 import type { CapacityView } from '#features/cluster/capacity/model.ts';
 import { ADDRESS_TASK } from '#features/network/https-domains/text.ts';
 import { causeOfRisk, explainCauses, isAway } from './causes.ts';
+import { deploymentProblems } from './failed-deployments.ts';
 import type { Problem } from './problem.ts';
 import { briefState, dataRiskOf, undoOfDeletion } from './task-risks.ts';
 
@@ -196,6 +197,7 @@ export function problemsOf(
         next: `task-org ${undoOfDeletion(task, backup)}`,
       }),
     ),
+    ...deploymentProblems(tasks, items),
     ...(tasks.stackChecks ?? []).flatMap(({ stack, problems }) =>
       problems.map(({ problem, next }): Problem => ({ kind: 'check', name: stack, problem, next })),
     ),
