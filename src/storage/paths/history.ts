@@ -1,6 +1,7 @@
 import { posix } from 'node:path';
 import { isBelow } from '#model/data-paths.ts';
 import { toTaskOrgError } from '#model/errors.ts';
+import type { NameTest } from '#model/name-patterns.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
 import { PAGE_ROWS, type SnapshotView, type Version } from '#model/snapshot-paths.ts';
 import { differences, isSameVersion, lookUp } from './queries.ts';
@@ -94,12 +95,14 @@ async function sourceOf(
  * The last version of each entry below a path that the present data lacks, latest first. A folder stands for all that it
  * ever held. Each snapshot is compared with the one before it in the list, so the cost follows the changes.
  * With `paging.sort`, it returns one page in that order. What has been `restored` counts as present.
+ * With `isWanted`, it lists only the names that it accepts, also those inside a deleted folder.
  */
 export async function deleted(
   [present, ...others]: readonly OpenSnapshot[],
   path: string,
   paging: Paging = {},
   restored: readonly Restored[] = [],
+  isWanted: NameTest = () => true,
 ): Promise<Versions> {
   if (present === undefined) return { items: [], warnings: [] };
   const [found, folders, unchanged] = [new Set<string>(), new Set<string>(), new Set<string>()];
@@ -117,7 +120,7 @@ export async function deleted(
         unchanged.delete(at);
         if (folders.has(at)) listed = at;
       }
-      if (isBelow(entry.path, listed)) continue;
+      if (isBelow(entry.path, listed) || !isWanted(posix.basename(entry.path))) continue;
       if (change !== 'removed' || found.has(entry.path) || (await lookUp(present.reader, entry.path))) continue;
       const source = await sourceOf(entry.path, restored, others);
       if (source !== undefined) {

@@ -109,7 +109,8 @@ const methods = {
   }),
   differences: reading(({ path, after, limit }, older, newer) => pageOf(differences(older, newer, path, after), limit)),
   versions: (call: Call, signal: AbortSignal) => versions(open(call, signal), call.path),
-  deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path, call, call.restored),
+  deleted: (call: Call, signal: AbortSignal) =>
+    deleted(open(call, signal), call.path, call, call.restored, call.match ? matching(call.match) : undefined),
   contents: reading(async function* ({ path, isExact, maxBytes }, one) {
     for await (const item of contents(one, path, isExact, maxBytes)) {
       // A piece is copied, because others share its buffer.

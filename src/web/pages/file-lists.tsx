@@ -89,10 +89,10 @@ function orderOf(wanted: string, columns: Columns): { sort: string; descending: 
 
 /** The route and the query that read a list. */
 function requestFor({ path, backup, view, q, sort, after }: List): [what: string, query: Record<string, string>] {
-  const paging = { path, after, limit: PAGE_ROWS };
+  const common = { path, after, limit: PAGE_ROWS, match: q.trim() };
   return view === 'deleted'
-    ? [view, { ...paging, ...orderOf(sort, DELETED_COLUMNS), offsite: route.value.query.get('offsite') ?? '' }]
-    : ['entries', { ...paging, ...orderOf(sort, COLUMNS), backup, match: q.trim() }];
+    ? [view, { ...common, ...orderOf(sort, DELETED_COLUMNS), offsite: route.value.query.get('offsite') ?? '' }]
+    : ['entries', { ...common, ...orderOf(sort, COLUMNS), backup }];
 }
 
 /** A deleted entry names a backup that has it. */
@@ -175,7 +175,7 @@ export function Rows({ rows, page: { next, total = 0, warnings = [] } = {}, empt
         </div>
       )}
       {next && (
-        <a class="button" href={linkTo({ after: next })}>
+        <a class="button" href={linkTo({ after: next, ...(list && { view: list.view }) })}>
           Next page
         </a>
       )}
@@ -204,11 +204,21 @@ export function Contents(place: Place) {
     backup,
     isSelectable: backup !== '',
   });
-  const empty = list.q ? 'No name matches.' : 'This folder is empty.';
+  const showsDeleted = list.q.trim() !== '' && backup === '' && list.after === '';
+  const noMatch = showsDeleted ? 'No present name matches.' : 'No name matches.';
+  const empty = list.q ? noMatch : 'This folder is empty.';
   return (
-    <Loaded query={useFiles<Entries>(set, ...requestFor(list))}>
-      {(page) => <Rows page={page} rows={page.items.map(rowOf)} list={list} empty={empty} />}
-    </Loaded>
+    <>
+      <Loaded query={useFiles<Entries>(set, ...requestFor(list))}>
+        {(page) => <Rows page={page} rows={page.items.map(rowOf)} list={list} empty={empty} />}
+      </Loaded>
+      {showsDeleted && (
+        <>
+          <strong>Deleted from {place.name}</strong>
+          <History {...place} what="deleted" />
+        </>
+      )}
+    </>
   );
 }
 
@@ -246,7 +256,8 @@ export function History({ what, ...place }: Place & { what: 'versions' | 'delete
     );
     return { ...chosen, name, note, actions, isSelectable: isDeleted };
   }
-  const empty = isDeleted ? 'No backup has anything that is missing here now.' : 'No backup has it.';
+  const noneDeleted = list.q ? 'No deleted name matches.' : 'No backup has anything that is missing here now.';
+  const empty = isDeleted ? noneDeleted : 'No backup has it.';
   return (
     <Loaded query={useFiles<Versions>(set, what, isDeleted ? requestFor(list)[1] : { path, offsite })}>
       {(page) => <Rows page={page} rows={page.items.map(rowOf)} list={isDeleted ? list : undefined} empty={empty} />}

@@ -118,7 +118,7 @@ function Folder({ top, all, ...place }: Place & { top: Entries; all: SnapshotVie
           </a>
         ))}
       </nav>
-      {view === '' && (
+      {(view === '' || view === 'deleted') && (
         <Search label="Search names" value={search} onChange={(text) => [setAfter(''), setAt(''), setSearch(text)]} />
       )}
       {view === 'changes' && <SnapshotChoice label="Compared with" param="from" all={others} chosen={other} />}
@@ -163,8 +163,9 @@ function Location({ set, top, all }: { set: string; top: Entries; all: SnapshotV
   const showsPicture = chosen ? isPicture(chosen.file) : !error && hasPictureName(path);
   const head = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
-    if (showsPicture) head.current?.scrollIntoView();
-    else if (path + after) scrollTo(0, 0);
+    const top = head.current?.getBoundingClientRect().top ?? 0;
+    const hidesList = top < 0 || top > innerHeight / 3;
+    if (showsPicture || (path + after !== '' && hidesList)) head.current?.scrollIntoView();
     return () => void Object.assign(lastShown, { path });
   }, [path, after, showsPicture]);
   const list = openedFrom(place);

@@ -19,6 +19,7 @@ export { Difference, FileView, PAGE_ROWS, SnapshotView, Version };
 
 const Path = Text('as the task sees it (/data/file), or as entries name it (volume/data/file)');
 const OrNewest = Type.Optional(Text("a snapshot's id; default: the newest backup"));
+const Match = (description: string) => Type.Optional(Type.String({ maxLength: 255, description }));
 const offsite = Flag('also read the off-site targets');
 const PAGING = {
   after: Type.Optional(Text("the previous page's next")),
@@ -29,7 +30,13 @@ const SORTING = { sort: Type.Optional(SortKey), descending: Flag('reverse the or
 export const SnapshotsQuery = Closed({ offsite });
 export const HistoryQuery = Closed({ path: Path, offsite });
 /** It is paged only with `sort`. */
-export const DeletedQuery = Closed({ path: Path, offsite, ...SORTING, ...PAGING });
+export const DeletedQuery = Closed({
+  path: Path,
+  offsite,
+  match: Match('only names that contain this or fit it as a pattern, also inside deleted folders'),
+  ...SORTING,
+  ...PAGING,
+});
 export const ContentQuery = Closed({
   path: Path,
   backup: OrNewest,
@@ -41,12 +48,7 @@ export const EntriesQuery = Closed({
   path: Type.Optional(Path),
   backup: OrNewest,
   search: Type.Optional(Text('list the entries at any depth whose names contain this, in either case')),
-  match: Type.Optional(
-    Type.String({
-      maxLength: 255,
-      description: 'replaces search: also ignores accents, and finds the whole names that fit a pattern with * or ?',
-    }),
-  ),
+  match: Match('replaces search: also ignores accents, and finds the whole names that fit a pattern with * or ?'),
   ...SORTING,
   ...PAGING,
 });
