@@ -218,6 +218,14 @@ export function withoutChoices(schema: unknown): unknown {
   return isNullable ? { ...(withoutChoices(shaped[0]) as object), nullable: true } : schema;
 }
 
+/** What the schema at that JSON pointer expects, if it says so in words. */
+function describePattern(root: TSchema, pointer: string): string | undefined {
+  let node: unknown = root;
+  for (const key of pointer.split('/').slice(1)) node = (node as Record<string, unknown> | undefined)?.[key];
+  const expected = (node as { readonly expected?: string } | undefined)?.expected;
+  return expected && `expected ${expected}`;
+}
+
 /**
  * Fastify's validator: query strings and path parameters are converted from text first, bodies must be as they are. Made when first
  * used: those of all routes together would be a tenth of the agent's start.
@@ -238,7 +246,7 @@ export function compileValidator({ schema, httpPart }: { readonly schema: unknow
         instancePath: e.instancePath,
         schemaPath: e.schemaPath,
         params: e.params as Record<string, unknown>,
-        message: e.message,
+        message: (e.keyword === 'pattern' && describePattern(s, e.schemaPath)) || e.message,
       })),
     };
   };

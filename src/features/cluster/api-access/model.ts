@@ -65,7 +65,11 @@ export const LOCAL_USER = '(local)';
 export const SOCKET_ADDRESS = 'unix';
 export const LOCAL_AUDIT_SINCE = 11;
 export const NAME_FORMAT = /^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$/;
-export const Name = Type.String({ pattern: NAME_FORMAT.source });
+export const Name = Type.String({
+  pattern: NAME_FORMAT.source,
+  expected:
+    'a name without spaces, such as my-phone: up to 63 letters, digits and _.@-, beginning with a letter or digit',
+});
 const text = (maxLength: number) => Type.String({ maxLength });
 
 export const LIMITED_TOKENS_SINCE = 10;
