@@ -1,15 +1,17 @@
 import type { TaskView } from '#services/api/schemas.ts';
 import { count } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
+import { cluster } from '../state/cluster.ts';
 import { Action } from './forms.tsx';
 import type { RowActions } from './table.tsx';
 
-// Start, Restart, Stop and Remove, for a task's or stack's own page, for its row, and for a selection of rows.
+// Start, Stop, Restart and Remove, for a task's or stack's own page, for its row, and for a selection of rows.
 
+/** In the order of their buttons, which keeps Stop away from Remove. */
 const VERBS = {
   start: { label: 'Start', icon: 'M4 2l9 6-9 6z', task: 'starting', stack: 'started' },
-  restart: { label: 'Restart', icon: 'M13 5a5.5 5.5 0 1 0 .5 4M13.5 1.5v4h-4', task: 'restarting', stack: 'restarted' },
   stop: { label: 'Stop', icon: 'M3 3h10v10H3z', task: 'stopping', stack: 'stopped' },
+  restart: { label: 'Restart', icon: 'M13 5a5.5 5.5 0 1 0 .5 4M13.5 1.5v4h-4', task: 'restarting', stack: 'restarted' },
   remove: { label: 'Remove', icon: 'M2 4h12M6 4V2h4v2M4 4l1 10h6l1-10', task: 'removed', stack: 'removed' },
 } as const;
 type Verb = keyof typeof VERBS;
@@ -21,6 +23,8 @@ interface Target {
   readonly verbs: readonly Verb[];
   /** The cluster runs it for itself. */
   readonly isManaged?: boolean;
+  /** It is a temporary copy, whose data is deleted with it. */
+  readonly isCopy?: boolean;
 }
 
 export function taskTarget({ id, name, desired, managed, copyOf }: TaskView): Target {
@@ -33,17 +37,26 @@ export function taskTarget({ id, name, desired, managed, copyOf }: TaskView): Ta
   };
 }
 
-export const stackTarget = ({ name }: { name: string }): Target => ({
-  name,
-  path: v1`/stacks/${name}`,
-  verbs: ['start', 'restart', 'stop', 'remove'],
-});
+export function stackTarget({ name }: { name: string }): Target {
+  const tasks = cluster.value?.tasks.filter(({ stack }) => stack === name) ?? [];
+  const verbs: Verb[] = ['remove'];
+  if (tasks.some(({ state }) => state !== 'running')) verbs.push('start');
+  if (tasks.some(({ desired }) => desired !== 'stopped')) verbs.push('stop', 'restart');
+  return { name, path: v1`/stacks/${name}`, verbs, isCopy: tasks.some(({ copyOf }) => copyOf) };
+}
+
+function whatRemains(kind: Kind, targets: readonly Target[]): string {
+  const copies = targets.filter(({ isCopy }) => isCopy).map(({ name }) => name);
+  const kept = kind === 'task' ? 'backups' : 'data and files';
+  if (copies.length === 0) return `${targets.length > 1 ? 'Their' : 'Its'} ${kept} stay.`;
+  const deleted = `A temporary copy is deleted with all that was changed in it: ${copies.join(', ')}.`;
+  return `${deleted} The ${kept} of real stacks stay.`;
+}
 
 function question(kind: Kind, verb: Exclude<Verb, 'start'>, targets: readonly Target[]): string {
   const names = targets.map(({ name }) => name).join(', ');
   const its = targets.length > 1 ? 'Their' : 'Its';
-  if (verb === 'remove')
-    return `Stop and remove ${names}? ${its} ${kind === 'task' ? 'backups' : 'data and files'} stay.`;
+  if (verb === 'remove') return `Stop and remove ${names}? ${whatRemains(kind, targets)}`;
   const asked = `${VERBS[verb].label} ${kind === 'stack' ? 'every service of ' : ''}${names}?`;
   if (verb === 'restart') return asked;
   const managed = targets.find(({ isManaged }) => isManaged);

@@ -120,6 +120,9 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
       {plan.leftData && (
         <>
           <Notice tone="bad">{plan.leftData.map(({ message }) => message).join('\n')}</Notice>
+          <p>
+            The data is neither moved nor deleted. Without a change to the files, the service starts on an empty volume.
+          </p>
           <Check name="leave" label="Deploy without that data" />
         </>
       )}

@@ -3,6 +3,7 @@ import { useAddresses } from '../components/addresses.tsx';
 import { CopyNotice } from '../components/copy-notice.tsx';
 import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
+import { Action } from '../components/forms.tsx';
 import { Repositories, StackGit } from '../components/git.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
 import { Card, Heading, Link, NotFound, Notice, PrimaryLink } from '../components/layout.tsx';
@@ -12,8 +13,9 @@ import { TaskState } from '../components/outage.tsx';
 import { Logs } from '../components/logs.tsx';
 import { StackUpdates } from '../components/stack-updates.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
+import { Trash } from '../components/trash.tsx';
 import { ago, NONE } from '../format.ts';
-import { v1 } from '../state/api.ts';
+import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
@@ -22,9 +24,36 @@ import { TaskSections } from './task.tsx';
 const StackCopies = lazy(() => import('../components/stack-copies.tsx'), 'StackCopies');
 const CopyDetails = lazy(() => import('../components/stack-copies.tsx'), 'CopyDetails');
 
+const RemovedStacks = ({ names, withoutData }: { names: string[]; withoutData: string[] }) => (
+  <Card title="Removed stacks">
+    <p>Edit one to deploy its files again.</p>
+    <Table
+      rows={names}
+      id={(name) => name}
+      columns={{
+        Name: (name) => name,
+        Data: (name) => (withoutData.includes(name) ? 'none, so it would start empty' : 'kept'),
+        Actions: (name) => (
+          <div class="chips">
+            <EditLink to="stacks" name={name} />
+            <Action
+              label="Delete"
+              destructive
+              done={`${name} is in the trash`}
+              run={() => call('DELETE', v1`/stacks/${name}?volumes=true`)}
+            >
+              <p>Delete {name} with its files, data and backups? They stay in the trash for seven days.</p>
+            </Action>
+          </div>
+        ),
+      }}
+    />
+  </Card>
+);
+
 export function Stacks() {
-  const query = useQuery<{ items: StackView[]; removed?: string[] }>('/v1/stacks');
-  const { items = [], removed } = query.data ?? {};
+  const query = useQuery<{ items: StackView[]; removed?: string[]; withoutData?: string[] }>('/v1/stacks');
+  const { items = [], removed, withoutData = [] } = query.data ?? {};
   return (
     <>
       <Heading title="Stacks">
@@ -51,15 +80,8 @@ export function Stacks() {
         />
       </Card>
       <Repositories />
-      {removed && (
-        <Card title="Removed stacks">
-          <p>Their files and data are kept. Edit one to deploy it again.</p>
-          <Table
-            rows={removed}
-            columns={{ Name: (name) => name, Actions: (name) => <EditLink to="stacks" name={name} /> }}
-          />
-        </Card>
-      )}
+      {removed && <RemovedStacks names={removed} withoutData={withoutData} />}
+      <Trash />
     </>
   );
 }

@@ -1,11 +1,11 @@
 import type { RevisionView } from '#features/applications/rolling-updates/schemas.ts';
 import { describeCopies } from '#services/api/copies-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
-import type { BackupView } from '#services/api/schemas-data.ts';
+import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
 import { BackupActions } from '../components/backup-actions.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Check } from '../components/forms.tsx';
-import { Badge, Card, Facts, StateWithReason } from '../components/layout.tsx';
+import { Badge, Card, Facts, Notice, StateWithReason } from '../components/layout.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
 import { Replication } from '../components/replication.tsx';
 import { LoadedTable } from '../components/table.tsx';
@@ -23,6 +23,23 @@ export const Backups = ({ task }: { task: TaskView }) => (
   </>
 );
 
+/** A held off-site snapshot has no row, so the button is above the list. */
+function Holds({ owner, reasons }: { owner: string; reasons: string[] }) {
+  const release = async (): Promise<void> => {
+    const { items } = await call<{ items: VolumeView[] }>('GET', v1`/volumes?task=${owner}`);
+    for (const { id, held } of items) if (held) await call('POST', v1`/volumes/${id}/release`);
+  };
+  return (
+    <Notice>
+      {reasons.map((reason) => `A backup is held: ${reason}\n`)}
+      <Action label="Release" needs="admin" done="Released" run={release}>
+        <p>Let the held backups of {owner} expire like the others? Do so once you have all the files that you want.</p>
+      </Action>
+      {!can('admin') && 'An admin can release it.'}
+    </Notice>
+  );
+}
+
 function BackupList({ task }: { task: TaskView }) {
   const owner = task.group ?? task.name;
   const query = useList<BackupView>(v1`/backups?task=${owner}`);
@@ -36,6 +53,7 @@ function BackupList({ task }: { task: TaskView }) {
   );
   return (
     <Card title="Backups" actions={(data || task.group) && backUp}>
+      {data?.held && <Holds owner={owner} reasons={data.held.map(({ reason }) => reason)} />}
       <Facts
         items={{
           'Would lose': <Exposure task={task} />,
@@ -57,7 +75,7 @@ function BackupList({ task }: { task: TaskView }) {
           Kind: (one) => (
             <>
               <Badge state={one.restored ? 'restored' : one.newest ? 'newest' : one.kind} />{' '}
-              {one.pinned && <Badge state="manual" />} <small>{one.reason}</small>
+              {one.pinned && <Badge state="manual" />} {one.held && <Badge state="held" />} <small>{one.reason}</small>
             </>
           ),
           Size: (one) => `${bytes(one.sizeBytes)}, ${count(one.files, 'file')}`,

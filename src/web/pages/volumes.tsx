@@ -57,8 +57,8 @@ function Actions({ volume }: { volume: Row }) {
       {removed && ref === id && (
         <Action label="Remove" destructive done={`${id} removed`} run={() => call('DELETE', path)}>
           <p>
-            Delete the data of {id} ({describeVolumeSize(volume, bytes)}) and all its backups from every machine? This
-            cannot be undone.
+            Delete the data of {id} ({describeVolumeSize(volume, bytes)}) and all its backups? They stay in the trash
+            for seven days.
           </p>
         </Action>
       )}

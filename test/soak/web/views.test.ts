@@ -412,7 +412,7 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
 
     await go('tasks/task-org-proxy');
     await see('The cluster runs this task');
-    expect(await page.locator('main > .heading :is(button, .button)').allTextContents()).toEqual(['Restart', 'Stop']);
+    expect(await page.locator('main > .heading :is(button, .button)').allTextContents()).toEqual(['Stop', 'Restart']);
     await api('DELETE', '/tasks/site?force=true');
     await menu.waitFor({ state: 'detached' });
   });

@@ -22,7 +22,7 @@ const NAMES = `active address addresses after aliases announced architecture att
   removed replacement repoDigest repository running runs runsOn runsWith seed seenBy self separates server service session session_ID set
   silent site stack stacks strategy submission subnet successor task taskId taskIds tasks to trustedProxies unaccounted
   unhealthyDependency unknown unreachable unsaved upload url value variables variant variants version vip volume volumes voters waitingFor
-  yieldsTo`;
+  withoutData yieldsTo`;
 /** Words of a fixed set. */
 const KEYWORDS = `action affects arch as availability challenge choice cpuset defaultReplication delivery desired event failureAction
   family fault filter health history imageHealthCheck issuer keptFor kind mode notReplicated obstacle onNodeLoss onPartition origin outcome

@@ -76,7 +76,7 @@ export async function deployFiles(ctx: FilesContext, name: string, body: DeployF
     ...options,
     ...keepStopped,
     reuseBuilds: true,
-    source: stacks.get(api.driver.peer.state(), name)?.source ?? 'API',
+    source: stacks.get(api.driver.peer.state(), name)?.source ?? (ctx.author.origin === 'page' ? 'page' : 'API'),
   };
   return await deployStored({ ...ctx, api: { ...api, images } }, name, stored, request, { basis, isRollback });
 }

@@ -18,6 +18,7 @@ import { filesRoutes } from './files-routes.ts';
 import { DownRequest, StackRemoval, timeout } from './lifecycle-schemas.ts';
 import { findStack } from './lifecycle.ts';
 import { namedVolumeRoutes } from './named-volume-routes.ts';
+import { hasKeptData } from './stack-data.ts';
 import { authorOf } from './stored-files.ts';
 import { takeDown, takeDownServices, takeDownWithData } from './take-down.ts';
 import { viewStack } from './views.ts';
@@ -58,6 +59,7 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
 const StackList = Type.Object({
   ...listOf(StackView).properties,
   removed: Type.Optional(Type.Array(Type.String(), { description: 'stacks that are down, and whose files are kept' })),
+  withoutData: Type.Optional(Type.Array(Type.String(), { description: 'those of them that would start empty' })),
 });
 
 function readRoutes(app: Routes, api: ApiContext): void {
@@ -72,7 +74,8 @@ function readRoutes(app: Routes, api: ApiContext): void {
       [...revisions.all(peer.state()).values()].flatMap(({ stack, files }) => (files ? stack : [])),
     );
     const removed = [...names].filter((name) => !items.some((one) => one.name === name)).sort();
-    return { ...listing(api, items), ...(removed.length > 0 && { removed }) };
+    const withoutData = removed.filter((name) => !hasKeptData(api, name));
+    return { ...listing(api, items), ...(removed.length > 0 && { removed, withoutData }) };
   });
   app.get(
     '/stacks/:name',

@@ -1,5 +1,6 @@
 import { documentWorker } from '#adapters/worker/documents.ts';
 import { whyNotRunnable } from '#core/state/adoptions.ts';
+import { dataSetsOf } from '#core/state/apply-data.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { dataSetOf, volumesAmong } from '#model/backups.ts';
@@ -51,6 +52,14 @@ export function unprotectedVolumes(api: ApiContext, stack: string): LocalVolume[
     .filter(({ holder, isUnprotected }) => isUnprotected && !hasBackups(api, holder))
     .flatMap(({ holder, mounts }) => mounts.map(({ volume }) => ({ task: holder, volume })));
   return all.filter(({ volume }) => !isHostPath(volume));
+}
+
+/** Whether a stack that is down has data outside the trash. */
+export function hasKeptData(api: ApiContext, stack: string): boolean {
+  const state = api.driver.peer.state();
+  const hasData = (owner: string): boolean =>
+    dataSetsOf(state, owner).length > 0 || activeVolume(state, dataSetOf(owner, 0)) !== undefined;
+  return dataOwnersOf(state, stack).some(hasData) || unprotectedVolumes(api, stack).length > 0;
 }
 
 /** The volumes of a stack that have data, and by task those of its image. An import may have left data for the tasks in `planned`. */
