@@ -1,6 +1,7 @@
 import type { Static } from 'typebox';
 import type { Hold, LiveCheck } from './backup-checks.ts';
-import { compareGeneration } from './generation.ts';
+import type { FailoverRecord } from './failovers.ts';
+import { compareGeneration, type Generation } from './generation.ts';
 import type { LogIndex, TaskId, WallMs } from './ids.ts';
 import type { InstantMark } from './instants.ts';
 import type { PinCause } from './kept-backups.ts';
@@ -52,11 +53,18 @@ export const MIN_SPAN_MS = 500;
 export const completedAt = ({ at, spanMs = 0 }: { readonly at: number; readonly spanMs?: number }): number =>
   at + spanMs;
 
+interface ListedSnapshot {
+  readonly kind: string;
+  readonly at: number;
+  readonly spanMs?: number;
+  readonly restoredAt?: number;
+}
+
 /**
  * The snapshot that `--at` chooses: the one that is listed with exactly this time, even a branch, or else the last one of `kind`
- * whose `timeOf` is not later. Listings show `completedAt`.
+ * whose `timeOf` is not later, unless another one was restored between that and `atMs`. Listings show `completedAt`.
  */
-export function snapshotAt<T extends { readonly kind: string; readonly at: number; readonly spanMs?: number }>(
+export function snapshotAt<T extends ListedSnapshot>(
   snapshots: readonly T[],
   atMs: number,
   timeOf: typeof completedAt,
@@ -64,10 +72,10 @@ export function snapshotAt<T extends { readonly kind: string; readonly at: numbe
 ): T | undefined {
   const newestFirst = snapshots.toSorted((a, b) => b.at - a.at);
   const listed = newestFirst.filter((one) => completedAt(one) === atMs);
+  const presentSince = ({ at, restoredAt = at }: T): number => (restoredAt <= atMs ? Math.max(at, restoredAt) : at);
+  const earlier = newestFirst.filter((one) => one.kind === kind && timeOf(one) <= atMs);
   return (
-    listed.find((one) => one.kind === kind) ??
-    listed[0] ??
-    newestFirst.find((one) => one.kind === kind && timeOf(one) <= atMs)
+    listed.find((one) => one.kind === kind) ?? listed[0] ?? earlier.sort((a, b) => presentSince(b) - presentSince(a))[0]
   );
 }
 
@@ -77,16 +85,31 @@ export interface BackupRecord extends TakenBackup {
   readonly held?: Hold;
   /** Chosen by an operator (`backup restore`, `volume promote`). Data found on a machine does not outrank it. */
   readonly chosen?: true;
+  /** When an operator last chose it. Since version 15. */
+  readonly restoredAt?: WallMs;
   /** Exempt from retention. `true` for a manual backup, and for every one that was pinned before version 15. */
   readonly pinned?: true | PinCause;
   /** The common instants of its stack that it belongs to, oldest first. Since version 14. */
   readonly instants?: readonly InstantMark[];
 }
 
-/** Diverged data: written by a replica that another outranked, or left unsaved on a machine that returned too late. */
+/**
+ * Data that the slot does not continue from: an undo point, or else lost writes, which a failover, a partition or a faulty disk left
+ * behind. The optional fields exist since version 15; an older branch may be of either kind.
+ */
 export interface BranchRecord extends BackupRecord {
   readonly index: LogIndex;
   readonly reason: string;
+  readonly setAsideAt?: WallMs;
+  /** An operator replaced this data. It expires, and may also be one of the set's backups. */
+  readonly isUndoPoint?: true;
+  /** Of an undo point: the backup that was chosen instead, and the hold which that ended. */
+  readonly replacedBy?: ChunkId;
+  readonly endedHold?: Hold;
+  /** Of lost writes: the files that the task's data lacks or has with other content, once that was measured. */
+  readonly differs?: DataSize;
+  /** Of lost writes: the owner has seen them. */
+  readonly isSeen?: true;
 }
 
 /** The result of a trial restore, which restores a backup and compares every file with the snapshot. */
@@ -105,6 +128,10 @@ export interface DataSetRecord {
   readonly backups: readonly BackupRecord[];
   /** Oldest first; at most LIMITS.branchesPerSet. */
   readonly branches: readonly BranchRecord[];
+  /** Oldest first; at most MAX_FAILOVERS. */
+  readonly failovers?: readonly FailoverRecord[];
+  /** The last generations whose data an operator replaced, each with the backup that was chosen. */
+  readonly replaced?: readonly { readonly generation: Generation; readonly by: ChunkId }[];
   readonly verified?: VerifiedRestore;
   readonly drilled?: Drill;
   readonly compared?: LiveCheck;
@@ -179,6 +206,12 @@ export const volumesAmong = (parts: readonly string[]): string[] =>
 
 export const backupOf = (set: DataSetRecord | undefined, root: ChunkId): BackupRecord | undefined =>
   set?.backups.find((b) => b.root === root) ?? set?.branches.find((b) => b.root === root);
+
+/** The backups, then the branches that are no backup too, each oldest first. */
+export function snapshotsOf(set: DataSetRecord | undefined): BackupRecord[] {
+  const { backups = [], branches = [] } = set ?? {};
+  return [...backups, ...branches.filter(({ root }) => !backups.some((backup) => backup.root === root))];
+}
 
 /** A running replica's backup is overdue after three intervals, but not before two minutes. */
 export const overdueAfterMs = (everyMs: number): number => Math.max(120_000, 3 * everyMs);

@@ -4,6 +4,7 @@ import { RetentionTiers } from './retention.ts';
 import { StreamedSchema, WatchSchema } from './rewrites.ts';
 import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
 import { EndCause, IdleCause, MoveCause } from './cause.ts';
+import { FailoverSchema } from './failovers.ts';
 import type { IncidentKind } from './incidents.ts';
 import { MeasuredNeed } from './needs.ts';
 import { OutageReportSchema } from './outage.ts';
@@ -350,8 +351,19 @@ const Backup = Type.Object({
   chosen,
   held: Type.Optional(HoldSchema),
   instants: Type.Optional(Type.Array(InstantMark)),
+  restoredAt: Type.Optional(WallSchema),
 });
-const Branch = Type.Object({ ...Backup.properties, index: IndexSchema, reason: Type.String() });
+const Branch = Type.Object({
+  ...Backup.properties,
+  index: IndexSchema,
+  reason: Type.String(),
+  setAsideAt: Type.Optional(WallSchema),
+  isUndoPoint: Type.Optional(Type.Literal(true)),
+  replacedBy: Type.Optional(ChunkIdSchema),
+  endedHold: Type.Optional(HoldSchema),
+  differs: Type.Optional(Type.Object({ files: Whole(), sizeBytes: Whole() })),
+  isSeen: Type.Optional(Type.Literal(true)),
+});
 
 export const RECORD_SCHEMAS = {
   cluster: ClusterSchema,
@@ -365,6 +377,8 @@ export const RECORD_SCHEMAS = {
     taskId: TaskIdSchema,
     backups: Type.Array(Backup),
     branches: Type.Array(Branch),
+    failovers: Type.Optional(Type.Array(FailoverSchema)),
+    replaced: Type.Optional(Type.Array(Type.Object({ generation: GenerationSchema, by: ChunkIdSchema }))),
     verified: Type.Optional(VerifiedSchema),
     drilled: Type.Optional(DrillSchema),
     compared: Type.Optional(LiveCheckSchema),

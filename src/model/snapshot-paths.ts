@@ -22,6 +22,8 @@ export const SnapshotView = Type.Object({
   newest: Type.Boolean({ description: 'it stands for the present data' }),
   pinned: Flag('it does not expire'),
   keptFor: Type.Optional(Type.Enum(KEPT_FOR, { description: 'why it is pinned' })),
+  restoredAt: Type.Optional(Type.Number({ description: 'epoch ms at which it was last restored' })),
+  isUndoPoint: Flag('a branch that a restore replaced'),
 });
 export type SnapshotView = Static<typeof SnapshotView>;
 

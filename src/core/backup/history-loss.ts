@@ -1,4 +1,4 @@
-import { type BackupRecord, type DataSetId, type DataSetRecord, dataSetOf } from '#model/backups.ts';
+import { type BackupRecord, type DataSetId, dataSetOf, type DataSetRecord, snapshotsOf } from '#model/backups.ts';
 import { describeBackups, type OnlyCopies, summarize } from '#model/history-loss.ts';
 import type { NodeId } from '#model/ids.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
@@ -20,7 +20,7 @@ export function backupsOnlyOn(
   set: DataSetRecord | undefined,
   isGone: (node: NodeId) => boolean,
 ): BackupRecord[] {
-  return [...(set?.backups ?? []), ...(set?.branches ?? [])].filter(({ holders }) => isOnlyOn(state, holders, isGone));
+  return snapshotsOf(set).filter(({ holders }) => isOnlyOn(state, holders, isGone));
 }
 
 function isOnlyOn(state: ClusterState, holders: readonly NodeId[], isGone: (node: NodeId) => boolean): boolean {

@@ -87,12 +87,14 @@ export interface CommonInstant extends InstantMark {
 
 /** The instants of which every one of these data sets still has a backup or a branch, oldest first. */
 export function commonInstants(sets: readonly (DataSetRecord | undefined)[]): CommonInstant[] {
-  const marked = sets.flatMap((set) =>
-    [...(set?.backups ?? []), ...(set?.branches ?? [])].flatMap(({ root, instants = [] }) =>
-      instants.map((mark) => ({ mark, root })),
-    ),
-  );
-  return [...Map.groupBy(marked, ({ mark }) => `${mark.index} ${mark.at}`).values()]
+  const marked = sets.flatMap((set) => {
+    const own = [...(set?.backups ?? []), ...(set?.branches ?? [])].flatMap(({ root, instants = [] }) =>
+      instants.map((mark) => ({ key: `${mark.index} ${mark.at}`, mark, root })),
+    );
+    // A backup and its undo point have the same marks.
+    return [...new Map(own.map((one) => [one.key, one])).values()];
+  });
+  return [...Map.groupBy(marked, ({ key }) => key).values()]
     .flatMap((all) =>
       all[0] && all.length === sets.length ? { ...all[0].mark, roots: all.map(({ root }) => root) } : [],
     )

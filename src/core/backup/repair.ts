@@ -1,8 +1,15 @@
-import { type BackupRecord, type ChunkId, dataSetOf, type DataSetRecord, hasBackups } from '#model/backups.ts';
+import {
+  type BackupRecord,
+  type ChunkId,
+  dataSetOf,
+  type DataSetRecord,
+  hasBackups,
+  snapshotsOf,
+} from '#model/backups.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { MemberView } from '../membership/types.ts';
-import { backupsIn, trashedBackups } from '../state/trash.ts';
+import { trashedBackups } from '../state/trash.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Finds backups with too few holders (machines that store a copy), and those that garbage collection must keep.
@@ -13,6 +20,12 @@ export interface Repair {
   /** Healthy machines that have every chunk. If empty, the backup is unavailable until one of its holders returns. */
   readonly from: readonly NodeId[];
 }
+
+/** Each snapshot once: the backups, then the branches, each newest first. */
+export const backupsFirst = (set: DataSetRecord): BackupRecord[] => [
+  ...set.backups.toReversed(),
+  ...snapshotsOf(set).slice(set.backups.length).reverse(),
+];
 
 /**
  * The backups, then the branches, that have too few healthy copies, each newest first. `runsOn`, the machine that runs
@@ -27,7 +40,7 @@ export function repairNeeded(
 ): Repair[] {
   const others = healthy.size - (runsOn !== null && healthy.has(runsOn) ? 1 : 0);
   const wanted = Math.min(copies, others);
-  return [...set.backups.toReversed(), ...set.branches.toReversed()].flatMap(({ root, holders }) => {
+  return backupsFirst(set).flatMap(({ root, holders }) => {
     const from = holders.filter((id) => healthy.has(id));
     const missing = wanted - from.filter((id) => id !== runsOn).length;
     return missing > 0 ? [{ root, missing, from }] : [];
@@ -50,7 +63,7 @@ export function relocationsNeeded(
 ): Relocation[] {
   const { excluded, allowed, isAlive } = machines;
   if (excluded.length === 0 || allowed.length < 2) return [];
-  return [...set.backups.toReversed(), ...set.branches.toReversed()].flatMap(({ root, holders }) => {
+  return backupsFirst(set).flatMap(({ root, holders }) => {
     const staying = holders.filter((id) => !excluded.includes(id));
     if (staying.length === holders.length) return [];
     const counted = staying.filter((id) => allowed.includes(id));
@@ -74,7 +87,7 @@ export const repairerAmong = (alive: readonly NodeId[], preferred: NodeId | null
 /** Those in the trash come first. */
 export function backupsStoredOn(state: ClusterState, node: NodeId): BackupRecord[] {
   const sets = [...(state.dataSetsByHolder.get(node) ?? [])].flatMap((id) => state.dataSets.get(id) ?? []);
-  return [...trashedBackups(state), ...sets.flatMap(backupsIn)].filter(({ holders }) => holders.includes(node));
+  return [...trashedBackups(state), ...sets.flatMap(snapshotsOf)].filter(({ holders }) => holders.includes(node));
 }
 
 /**

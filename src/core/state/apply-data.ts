@@ -1,7 +1,7 @@
 import {
   type BackupRecord,
-  type BranchRecord,
   baseOf,
+  type ChunkId,
   compareBackup,
   type DataBase,
   type DataSetId,
@@ -36,7 +36,19 @@ import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
 import { commitToTrash } from './trash.ts';
 import type { Change, ClusterState, CommandOf, TaskSlot } from './types.ts';
+import {
+  asBackup,
+  formerlyHeld,
+  hasUndoPoints,
+  inOrderOfTime,
+  replacementOf,
+  withBranch,
+  withHoldRenewed,
+  withReplaced,
+  withUndoPoint,
+} from './undo-points.ts';
 import { isIdleBecause } from '#model/released/causes.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 
 // Applies the commands that change a data set: one slot's backups, and its branches (saved data that diverged from
 // them). Invariant: a slot's generation (assignment number) is never below that of its newest backup, so a backup by
@@ -51,8 +63,12 @@ const RECHOOSES = 11;
 /** First records version that has a data set's `constraints`. */
 const KNOWS_CONSTRAINTS = 15;
 
+const IMPORTED = 'the newest until an operator imported other data';
+const LAST_WRITES = 'the last writes before a restore or a rollback chose another backup';
+
 /** Whether a proposed backup becomes the newest, becomes a branch (with the reason), or is refused. */
-type BackupDisposition = { readonly newest: BackupRecord } | { readonly branch: string } | Refusal;
+type BackupDisposition =
+  { readonly newest: BackupRecord } | { readonly branch: string; readonly replacedBy?: ChunkId } | Refusal;
 
 /** The slot that owns the data set. Undefined if the task was removed or scaled below that slot. */
 export function ownerOf(state: ClusterState, set: DataSetId): TaskSlot | undefined {
@@ -125,12 +141,15 @@ function takenOverBy(state: ClusterState, task: TaskRecord, { constraints: _, ..
   return { ...set, taskId: task.id, ...(constraints.length > 0 && { constraints }) };
 }
 
+export function dataSetOrNew(state: ClusterState, task: TaskRecord, id: DataSetId): DataSetRecord {
+  const origin = task.spec.stack !== undefined && clusterSupports(state, KNOWS_IMPORTS) && { importedAt: wallMs(0) };
+  return state.dataSets.get(id) ?? { id, taskId: task.id, backups: [], branches: [], ...origin };
+}
+
 function record(change: Change, owner: TaskSlot, backup: TakenBackup, volumeId?: string): ApplyResult {
   const { task, slot } = owner;
   const id = dataSetOf(task.spec.name, slot.slot);
-  const origin = task.spec.stack !== undefined &&
-    clusterSupports(change.state, KNOWS_IMPORTS) && { importedAt: wallMs(0) };
-  const known = change.state.dataSets.get(id) ?? { id, taskId: task.id, backups: [], branches: [], ...origin };
+  const known = dataSetOrNew(change.state, task, id);
   if (newestBackup(known)?.root === backup.root) return OK;
   const disposition = dispositionOf(change.state, owner, backup);
   if ('code' in disposition) return disposition;
@@ -138,7 +157,7 @@ function record(change: Change, owner: TaskSlot, backup: TakenBackup, volumeId?:
     return addNewest(change, keepOf(task), takenOverBy(change.state, task, known), disposition.newest);
   if (volumeId !== undefined && activeVolume(change.state, id)?.id === volumeId)
     return refused('stale', `the backup came too late, and the replicated volume of ${id} has all of its writes`);
-  return addBranch(change, known, backup, disposition.branch);
+  return addBranch(change, known, backup, disposition.branch, disposition.replacedBy);
 }
 
 /**
@@ -165,7 +184,10 @@ function dispositionOf(state: ClusterState, { task, slot }: TaskSlot, backup: Ta
   if (epochId !== undefined && epochId !== epochIdOf(state.cluster, backup.generation.epoch))
     return { branch: 'written in an epoch of the cluster that was left' };
   const generation = asCommitted(slot, backup.generation);
+  const set = state.dataSets.get(dataSetOf(name, slot.slot));
   const order = compareGeneration(generation, slot.generation);
+  const replacedBy = order < 0 ? replacementOf(set, generation) : undefined;
+  if (replacedBy !== undefined) return { branch: LAST_WRITES, replacedBy };
   if (order !== 0) {
     if (isOpenProvisional(task, slot, generation))
       return refused('refused', 'which of its replicas continues is not decided yet; try again later');
@@ -174,7 +196,7 @@ function dispositionOf(state: ClusterState, { task, slot }: TaskSlot, backup: Ta
       return refused('stale', `generation ${then} was never given; ${name}.${slot.slot} is at ${now}`);
     return { branch: `written under generation ${then}, when ${now} had taken its place` };
   }
-  const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
+  const newest = newestBackup(set);
   const candidate = { ...backup, generation };
   // The source's own log may have assigned it this generation while ours assigned it to another machine: a survivor can
   // recover the cluster from entries that were never committed.
@@ -186,8 +208,9 @@ function dispositionOf(state: ClusterState, { task, slot }: TaskSlot, backup: Ta
   if (newest.chosen && sameGeneration(newest.generation, generation))
     return {
       branch: clusterSupports(state, SAFE_ROLLBACK_VERSION)
-        ? 'the last writes before a restore or a rollback chose another backup'
+        ? LAST_WRITES
         : 'an operator chose another backup after it was written',
+      replacedBy: newest.root,
     };
   if (compareBackup(candidate, newest) <= 0)
     return { branch: `its number ${backup.sequence} is not above that of the newest backup, ${newest.sequence}` };
@@ -226,7 +249,10 @@ export function addNewest(
   // The backup may not descend from the newest one. A caretaker's replica may have started from an older backup, and
   // one machine may have written two histories under one generation after recoveries merged or the log was replayed.
   if (former !== undefined && backup.parent !== former.root) {
-    const aside = setAside(change, others, former, 'the newest until a replica that had not started from it took over');
+    const aside =
+      backup.chosen && hasUndoPoints(change.state)
+        ? withUndoPoint(change, others, former, { reason: IMPORTED, replacedBy: backup.root })
+        : setAside(change, others, former, 'the newest until a replica that had not started from it took over');
     if ('code' in aside) return aside;
     others = aside;
   }
@@ -243,27 +269,34 @@ export function addNewest(
     ...(held?.cause === 'mismatch' && { held }),
   };
   const all = { ...others, backups: [...others.backups, { ...backup, ...kept }] };
-  putDataSet(change, keep === undefined ? all : withRetention(all, keep, backupsBeingRestored(change.state)));
+  const needed = [...backupsBeingRestored(change.state), ...formerlyHeld(all)];
+  putDataSet(change, keep === undefined ? all : withRetention(all, keep, needed));
   return OK;
 }
 
 /** Turns the newest backup into a branch, because a backup that does not descend from it replaces it. */
 function setAside(change: Change, set: DataSetRecord, newest: BackupRecord, reason: string): DataSetRecord | Refusal {
-  const others = without(set, newest.root);
-  const full = branchesFull(others);
-  if (full !== undefined) return full;
   const { chosen: _chosen, ...former } = withoutHold(newest);
-  return { ...others, branches: [...others.branches, { ...former, index: change.index, reason }] };
+  return withBranch(change, without(set, newest.root), former, { reason });
 }
 
-function addBranch(change: Change, known: DataSetRecord, backup: TakenBackup, reason: string): ApplyResult {
+/** With `replacedBy` the branch is an undo point, and else lost writes. */
+function addBranch(
+  change: Change,
+  known: DataSetRecord,
+  backup: TakenBackup,
+  reason: string,
+  replacedBy?: ChunkId,
+): ApplyResult {
   if (find(known, backup.root) !== undefined) return OK;
   if (!change.state.dataSets.has(known.id) && change.state.dataSets.size >= LIMITS.dataSets) return tooManySets();
-  const full = branchesFull(known);
-  if (full !== undefined) return full;
-  putDataSet(change, { ...known, branches: [...known.branches, { ...backup, index: change.index, reason }] });
+  const isUndoPoint = replacedBy !== undefined && hasUndoPoints(change.state);
+  const added = withBranch(change, known, backup, { reason, ...(isUndoPoint && { isUndoPoint, replacedBy }) });
+  if ('code' in added) return added;
+  putDataSet(change, added);
+  const kept = isUndoPoint ? UNDO_POINT_TEXT : 'a branch';
   const source = peerName(change.state, backup.source);
-  addEvent(change, 'backup.branched', known.id, `${known.id}: data of ${source} kept as a branch: ${reason}`);
+  addEvent(change, 'backup.branched', known.id, `${known.id}: data of ${source} kept as ${kept}: ${reason}`);
   return OK;
 }
 
@@ -280,10 +313,6 @@ const without = (set: DataSetRecord, root: string): DataSetRecord =>
       };
 const tooManySets = (): Refusal =>
   refused('limit', `data of ${LIMITS.dataSets} slots is kept already; discard what removed tasks have left first`);
-const branchesFull = (set: DataSetRecord): Refusal | undefined =>
-  set.branches.length < LIMITS.branchesPerSet
-    ? undefined
-    : refused('limit', `${set.id} has ${LIMITS.branchesPerSet} branches already; discard some of them first`);
 
 export function backupHolders(change: Change, { set, root, holders }: CommandOf<'backup.holders'>): ApplyResult {
   const known = change.state.dataSets.get(set);
@@ -355,24 +384,31 @@ const mayHaveNewerWrites = (state: ClusterState, newest: BackupRecord, owner: Ta
   owner !== undefined &&
   !(newest.chosen && sameGeneration(newest.generation, owner.slot.generation));
 
-/** Makes a backup the newest, and the former newest a branch with `reason`. The slot must not be assigned. */
+/** Makes a backup the newest, and gives the former newest an undo point with `reason`. The slot must not be assigned. */
 export function continueFrom(change: Change, set: DataSetId, root: string, reason: string): ApplyResult {
   const known = change.state.dataSets.get(set);
   const picked = known === undefined ? undefined : find(known, root);
   if (known === undefined || picked === undefined) return noSuch(set, root);
   const owner = ownerOf(change.state, set);
   const newest = newestBackup(known);
-  const { index: _index, reason: _reason, ...backup } = withoutHold(picked as BranchRecord);
+  const backup = asBackup(withoutHold(picked));
+  const keepsHistory = hasUndoPoints(change.state);
   const place = rankOfChosen(newest, owner?.slot.generation ?? newest?.generation ?? backup.generation);
   let others = without(known, root);
   if (newest !== undefined && newest.root !== root) {
-    const aside = setAside(change, others, newest, reason);
+    const cause = { reason, replacedBy: backup.root, ...(picked.held && { endedHold: picked.held }) };
+    const aside = keepsHistory
+      ? withUndoPoint(change, others, newest, cause)
+      : setAside(change, others, newest, reason);
     if ('code' in aside) return aside;
     others = aside;
   }
+  const undone = known.branches.find((branch) => branch.root === root);
+  if (keepsHistory) others = withHoldRenewed({ ...others, backups: inOrderOfTime(others.backups) }, undone);
+  const chosen = { ...backup, ...place, ...(keepsHistory && { restoredAt: change.at }) };
   // An operator who restores did not expect the data to shrink.
   const { lowMark: _lowMark, ...restored } = afterRestore(others);
-  putDataSet(change, { ...restored, backups: [...others.backups, { ...backup, ...place }] });
+  putDataSet(change, withReplaced(change.state, { ...restored, backups: [...others.backups, chosen] }, chosen));
   addEvent(change, 'backup.chosen', set, `${set} continues from backup ${root}`);
   return OK;
 }
@@ -404,7 +440,8 @@ function recordImport(change: Change, set: DataSetId, taskId: TaskRecord['id'], 
   if (newest?.root === backup.root)
     return mayHaveNewerWrites(change.state, newest, owner) ? continueFrom(change, set, backup.root, '') : OK;
   const imported = { ...backup, ...rankOfChosen(newest, slot.generation) };
-  const done = addNewest(change, keepOf(task), takenOverBy(change.state, task, known), imported);
+  const replaced = withReplaced(change.state, takenOverBy(change.state, task, known), imported);
+  const done = addNewest(change, keepOf(task), replaced, imported);
   if (done.ok) addEvent(change, 'backup.chosen', set, `${set} continues from data that an operator imported`);
   return done;
 }

@@ -29,7 +29,9 @@ export function backupPin(change: Change, { set, root, cause }: CommandOf<'backu
   )
     return refused('limit', `${set} already has ${LIMITS.pinnedBackupsPerSet} manual backups`);
   const pin = <T extends BackupRecord>(b: T): T => (b.root === root ? { ...b, pinned } : b);
-  putDataSet(change, { ...known, backups: known.backups.map(pin), branches: known.branches.map(pin) });
+  // The undo point of a backup is not pinned with it.
+  const list = 'reason' in backup ? { branches: known.branches.map(pin) } : { backups: known.backups.map(pin) };
+  putDataSet(change, { ...known, ...list });
   return OK;
 }
 

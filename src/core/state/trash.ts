@@ -1,13 +1,14 @@
 import { type Static, Type } from 'typebox';
 import {
-  type BackupRecord,
   backupOf,
+  type BackupRecord,
   compareBackup,
   type DataSetId,
-  type DataSetRecord,
   dataSetOf,
+  type DataSetRecord,
   newestBackup,
   partsOfDataSet,
+  snapshotsOf,
   type TakenBackup,
 } from '#model/backups.ts';
 import type { ApplyResult } from '#model/commands.ts';
@@ -22,6 +23,7 @@ import { defineCommand, defineRecord, type RecordTable } from './descriptors.ts'
 import { discardCopies, isSavedIn, replicatedVolumes, type VolumeRecord } from './replicated-volumes.ts';
 import { OK, refused } from './results.ts';
 import type { Change, ClusterState } from './types.ts';
+import { hasUndoPoints } from './undo-points.ts';
 import { ownSpec } from './volume-holds.ts';
 
 // The trash keeps the records that a removal has deleted, so that it can be undone. Chunks and the copies of replicated volumes stay
@@ -169,7 +171,8 @@ export function commitToTrash(
     !(newest?.chosen && newest.generation.g === backup.generation.g);
   if (!isFinal && record.branches.length >= LIMITS.branchesPerSet)
     return refused('limit', `${set} has ${LIMITS.branchesPerSet} branches in the trash already`);
-  const branch = { ...backup, index: change.index, reason: 'its task was removed before' };
+  const time = hasUndoPoints(change.state) && { setAsideAt: change.at };
+  const branch = { ...backup, index: change.index, reason: 'its task was removed before', ...time };
   const added = isFinal ? { backups: [...record.backups, backup] } : { branches: [...record.branches, branch] };
   trashedData.put(change, key, { ...record, ...added });
   const entry = trashEntries.get(change.state, entryIdOf(key));
@@ -178,9 +181,8 @@ export function commitToTrash(
   return OK;
 }
 
-export const backupsIn = ({ backups, branches }: DataSetRecord): BackupRecord[] => [...backups, ...branches];
 export const trashedBackups = (state: ClusterState): BackupRecord[] =>
-  [...trashedData.all(state).values()].flatMap(backupsIn);
+  [...trashedData.all(state).values()].flatMap(snapshotsOf);
 export const isTrashedVolume = (state: ClusterState, id: string): boolean =>
   [...trashedVolumes.all(state).values()].some((volume) => volume.id === id);
 
@@ -223,7 +225,7 @@ export function trashOn(state: ClusterState, node: NodeId): TrashUse[] {
 }
 
 function storedBytes(set: DataSetRecord, node: NodeId): number {
-  const [oldest, ...later] = backupsIn(set).filter(({ holders }) => holders.includes(node));
+  const [oldest, ...later] = snapshotsOf(set).filter(({ holders }) => holders.includes(node));
   return later.reduce((bytes, { newBytes }) => bytes + newBytes, oldest?.sizeBytes ?? 0);
 }
 

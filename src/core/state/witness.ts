@@ -1,8 +1,9 @@
+import { snapshotsOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { lastHolder } from './apply-slots.ts';
 import { replicatedVolumes } from './replicated-volumes.ts';
-import { backupsIn, trashedBackups } from './trash.ts';
+import { trashedBackups } from './trash.ts';
 import type { ClusterState } from './types.ts';
 
 // A witness votes, and has no data key. Every member whose record does not call it a witness has the key.
@@ -22,7 +23,7 @@ export function whyKeyStays(state: ClusterState, self: NodeId, isAlive: (id: Nod
   if (keyHolders(state).filter((id) => id !== self && isAlive(id)).length < 2)
     return 'fewer than two other machines that have it are up';
   if (isWitness(state, self)) {
-    const backups = [...trashedBackups(state), ...[...state.dataSets.values()].flatMap(backupsIn)];
+    const backups = [...trashedBackups(state), ...[...state.dataSets.values()].flatMap(snapshotsOf)];
     return backups.some(({ holders }) => holders.includes(self))
       ? 'it holds backups that have yet to move, or to expire in the trash'
       : undefined;

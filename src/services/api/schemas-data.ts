@@ -30,6 +30,11 @@ export const OnlyCopiesView = Type.Object({
 });
 
 /** What would survive if the task's machine died now. With several replicas, the worst case. */
+const Differs = Type.Object(
+  { files: Type.Number(), sizeBytes: Type.Number() },
+  { description: 'of lost writes: the files that the data lacks or has with other content' },
+);
+
 export const TaskDataView = Type.Object({
   recoveryPointAt: Nullable(
     Type.Number({ description: 'epoch ms: all that was written before is elsewhere too; null = nothing is' }),
@@ -170,6 +175,15 @@ export const BackupView = Type.Object({
   held: Type.Optional(Type.String({ description: 'why it is kept until it is released' })),
   generation: Type.String(),
   reason: Type.String({ description: 'why it is a branch' }),
+  restoredAt: Type.Optional(Type.Number({ description: 'epoch ms at which it was last restored' })),
+  setAsideAt: Type.Optional(Type.Number({ description: 'epoch ms at which it became a branch' })),
+  isUndoPoint: Type.Optional(
+    Type.Boolean({ description: 'a branch that a restore replaced; a backup may have the same id' }),
+  ),
+  replacedBy: Type.Optional(Type.String({ description: 'of an undo point: the backup that was restored' })),
+  expiresAt: Type.Optional(Type.Number({ description: 'of an undo point, in epoch ms' })),
+  differs: Type.Optional(Differs),
+  isSeen: Type.Optional(Type.Boolean({ description: 'of lost writes: they are no longer reported' })),
 });
 export type BackupView = Static<typeof BackupView>;
 

@@ -12,11 +12,12 @@ import {
   type BackupRecord,
   type BranchRecord,
   type DataSetId,
+  dataSetOf,
   type DataSetRecord,
   type Drill,
-  dataSetOf,
   newestBackup,
   partsOfDataSet,
+  snapshotsOf,
 } from '#model/backups.ts';
 import { expectNoCopy } from './expect-no-copy.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
@@ -27,6 +28,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { isCopy } from '#model/task-copy.ts';
+import { UNDO_POINT_MS } from '#model/undo-points.ts';
 import type { FeatureViews } from './feature-views.ts';
 import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
@@ -102,7 +104,7 @@ export function findSlot(peer: Peer, text: string): SlotData {
 
 /** A backup or branch by its id, or a unique start or end of it; undefined text: the newest. */
 export function findBackup({ id, set, task }: SlotData, text: string | undefined): BackupRecord {
-  const all = [...(set?.backups ?? []), ...(set?.branches ?? [])];
+  const all = snapshotsOf(set);
   const newest = newestBackup(set);
   if (text === undefined) {
     if (newest !== undefined) return newest;
@@ -118,6 +120,18 @@ export function findBackup({ id, set, task }: SlotData, text: string | undefined
   throw hits.length > 1
     ? new TaskOrgError('invalid_input', `${text} is the start or end of ${hits.length} ids`, { hint })
     : new TaskOrgError('not_found', `${id} has no backup or branch ${text}`, { hint });
+}
+
+function branchFields(branch: BranchRecord): Partial<BackupView> {
+  const { setAsideAt, isUndoPoint, replacedBy, pinned, differs, isSeen } = branch;
+  return {
+    ...(setAsideAt !== undefined && { setAsideAt }),
+    ...(isUndoPoint && { isUndoPoint }),
+    ...(replacedBy && { replacedBy }),
+    ...(isUndoPoint && !pinned && setAsideAt !== undefined && { expiresAt: setAsideAt + UNDO_POINT_MS }),
+    ...(differs && { differs }),
+    ...(isSeen && { isSeen }),
+  };
 }
 
 export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): BackupView[] {
@@ -138,6 +152,8 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       newest: b === newestBackup(set),
       ...(b === newestBackup(set) && b.chosen && all.some(({ at }) => at > b.at) && { restored: true }),
       at: b.at,
+      ...(b.restoredAt !== undefined && { restoredAt: b.restoredAt }),
+      ...('reason' in b && branchFields(b)),
       ...(b.spanMs !== undefined && { spanMs: b.spanMs }),
       source: nodeName(peer, b.source),
       holders: b.holders.map((h) => nodeName(peer, h)).sort(),

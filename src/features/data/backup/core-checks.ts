@@ -3,6 +3,7 @@ import { afterRelease, withHold, withoutHold } from '#core/state/backup-holds.ts
 import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
+import { asBackup } from '#core/state/undo-points.ts';
 import { BACKUP_CHECKS_VERSION, checkFailure, LiveCheckSchema, mayBeDamaged } from '#model/backup-checks.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Str } from '#model/record-schemas.ts';
 import { CAUSES_VERSION } from '#model/cause.ts';
@@ -77,21 +78,24 @@ export const releaseHolds = defineCommand({
   },
 });
 
-/** A manual backup becomes a branch if it is the newest when another is chosen. This makes it an ordinary manual backup again. */
+/** Discards a branch, and keeps its data as the backup that it also is: one of the history, or a manual one. */
 export const unbranchBackup = defineCommand({
   name: 'backup.unbranch',
   since: 13,
   schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema }),
   apply: (change, { set, root }) => {
     const known = change.state.dataSets.get(set);
-    const branch = known?.branches.find((one) => one.root === root && one.pinned);
+    const isBackup = known?.backups.some((one) => one.root === root);
+    const branch = known?.branches.find((one) => one.root === root && (one.pinned || isBackup));
     if (!known?.backups.length || branch === undefined) return refused('not_found', `${set} has no such branch`);
-    const { index: _index, reason: _reason, ...backup } = branch;
+    const backup = asBackup(branch);
     // The last one is the newest, whatever its time.
     const place = known.backups.findIndex((one, i) => one.at > backup.at || i === known.backups.length - 1);
     const branches = known.branches.filter((one) => one !== branch);
-    putDataSet(change, { ...known, backups: known.backups.toSpliced(place, 0, backup), branches });
-    addEvent(change, 'backup.dropped', set, `branch ${root} of ${set} discarded; it stays as a manual backup`);
+    const backups = isBackup ? known.backups : known.backups.toSpliced(place, 0, backup);
+    putDataSet(change, { ...known, backups, branches });
+    const kept = isBackup ? 'a backup' : 'a manual backup';
+    addEvent(change, 'backup.dropped', set, `branch ${root} of ${set} discarded; it stays as ${kept}`);
     return OK;
   },
 });

@@ -4,6 +4,7 @@ import { putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { lastingBranches } from '#core/state/undo-points.ts';
 import { type BackupRecord, backupOf, type ChunkId, type DataSetId, newestBackup } from '#model/backups.ts';
 import type { Command, CommandMeta } from '#model/commands.ts';
 import { taskId } from '#model/ids.ts';
@@ -35,14 +36,14 @@ export function importRefusal(
     if (isFinal && owner?.task.desired === 'running' && !['finished', 'failed'].includes(owner.slot.state.kind))
       return refused('refused', `task ${owner.task.spec.name} was started meanwhile`);
     const added = isFinal && newestBackup(known)?.root === root ? 0 : 1;
-    if ((known?.branches.filter((branch) => branch.root !== root).length ?? 0) + added > LIMITS.branchesPerSet)
+    if (lastingBranches(state, known).filter((branch) => branch.root !== root).length + added > LIMITS.branchesPerSet)
       return refused('limit', `${set} has ${LIMITS.branchesPerSet} branches; remove some with task-org volume discard`);
   }
   return undefined;
 }
 
 /**
- * Makes stored snapshots the newest backups of their data sets, all or none, and the former newest ones branches. A data set
+ * Makes stored snapshots the newest backups of their data sets, all or none, with undo points of the former ones. A data set
  * needs no task: the next task of its name starts from it.
  */
 export const importBackups = defineCommand({

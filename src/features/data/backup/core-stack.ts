@@ -3,6 +3,7 @@ import { backupChoose, ownerOf } from '#core/state/apply-data.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { lastingBranches } from '#core/state/undo-points.ts';
 import { backupOf, type ChunkId, type DataSetId, newestBackup } from '#model/backups.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
@@ -15,7 +16,7 @@ export function choiceRefusal(state: ClusterState, set: DataSetId, root: ChunkId
   if (known === undefined || backupOf(known, root) === undefined)
     return refused('not_found', `${set} has no backup or branch ${root}`);
   const added = newestBackup(known)?.root === root ? pending : 1;
-  if (known.branches.filter((branch) => branch.root !== root).length + added > LIMITS.branchesPerSet)
+  if (lastingBranches(state, known).filter((branch) => branch.root !== root).length + added > LIMITS.branchesPerSet)
     return refused('limit', `${set} has ${LIMITS.branchesPerSet} branches; remove some with task-org volume discard`);
   return undefined;
 }

@@ -8,7 +8,7 @@ import { reserveFor } from '#core/space/ledger.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { trashOn } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { backupOf, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
+import { backupOf, type DataSetId, dataSetOf, newestBackup, snapshotsOf } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { plannedBackupRoom } from '#storage/blobs/space-keeper.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
@@ -116,7 +116,9 @@ const sizeOf = (one: Amounts): number =>
 
 function* recordedAmounts(state: ClusterState, self: NodeId, stamps: readonly LocalStamp[]): Generator<Entry> {
   for (const id of state.dataSetsByHolder.get(self) ?? []) {
-    const { backups = [], branches = [] } = state.dataSets.get(id) ?? {};
+    const set = state.dataSets.get(id);
+    const backups = set?.backups ?? [];
+    const branches = snapshotsOf(set).slice(backups.length);
     const [oldest, ...later] = backups.filter(({ holders }) => holders.includes(self));
     if (oldest) yield [id, { backupBytes: later.reduce((bytes, { newBytes }) => bytes + newBytes, oldest.sizeBytes) }];
     for (const { holders, newBytes } of branches) if (holders.includes(self)) yield [id, { branchBytes: newBytes }];

@@ -4,7 +4,8 @@ import { addEvent, deleteDataSet, putDataSet } from '#core/state/change.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
-import { type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
+import { withBranch } from '#core/state/undo-points.ts';
+import { type BranchRecord, dataSetOf, type DataSetRecord, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { taskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -66,13 +67,15 @@ export const storeSnapshot = defineCommand({
     if (known === undefined && state.dataSets.size >= LIMITS.dataSets)
       return refused('limit', `${LIMITS.dataSets} data sets are kept already; remove some with task-org volume rm`);
     const isOther = ({ root }: { root: string }): boolean => root !== backup.root;
-    const branches = known?.branches.filter(isOther) ?? [];
-    if (former !== undefined && !isRenewed) {
+    let branches: readonly BranchRecord[] = known?.branches.filter(isOther) ?? [];
+    if (known !== undefined && former !== undefined && !isRenewed) {
       const { chosen: _, ...kept } = former;
-      branches.push({ ...kept, index, reason: 'the newest before its volumes were rearranged' });
+      const reason = 'the newest before its volumes were rearranged';
+      const cause = { reason, isUndoPoint: true, replacedBy: backup.root } as const;
+      const added = withBranch(change, { ...known, branches }, kept, cause);
+      if ('code' in added) return added;
+      branches = added.branches;
     }
-    if (branches.length > LIMITS.branchesPerSet)
-      return refused('limit', `${set} has ${LIMITS.branchesPerSet} branches already; discard some of them first`);
     // Above every earlier generation of this name, and below the first one of the next task.
     const generation = { epoch: state.cluster?.epoch ?? 0, g: index };
     const backups = [

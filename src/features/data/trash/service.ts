@@ -1,8 +1,8 @@
 import { Type } from 'typebox';
 import { adoptions } from '#core/state/adoptions.ts';
-import { dropTrash, backupsIn, TRASH_LIMITS, type Trashed, TrashId, trashContents } from '#core/state/trash.ts';
+import { dropTrash, TRASH_LIMITS, type Trashed, TrashId, trashContents } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { newestBackup, partsOfDataSet } from '#model/backups.ts';
+import { newestBackup, partsOfDataSet, snapshotsOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { removeWithData, trashRefAt } from '#services/api/move-to-trash.ts';
@@ -92,7 +92,7 @@ const dataOf = (entry: Trashed) => ownSets(entry).flatMap((id) => entry.sets.get
 
 const findBackup = (entry: Trashed, id: string) =>
   dataOf(entry).flatMap((set) =>
-    backupsIn(set).flatMap(({ root }) => (isPartOf(id, root) ? { set: set.id, root } : [])),
+    snapshotsOf(set).flatMap(({ root }) => (isPartOf(id, root) ? { set: set.id, root } : [])),
   )[0];
 
 function viewTrash({ events }: ClusterState, entry: Trashed): TrashView {
@@ -105,7 +105,7 @@ function viewTrash({ events }: ClusterState, entry: Trashed): TrashView {
     [...specs.values()].some((spec) => spec.volumes.some(({ seed }) => isLiveSeed(seed)));
   return {
     ...{ id, kind, name, at, expiresAt: at + TRASH_LIMITS.keepMs, tasks: [...specs.keys()], dataSets: ownSets(entry) },
-    backups: dataOf(entry).flatMap(backupsIn).length,
+    backups: dataOf(entry).flatMap(snapshotsOf).length,
     sizeBytes: dataOf(entry).reduce((bytes, set) => bytes + (newestBackup(set)?.sizeBytes ?? 0), 0),
     replicatedVolumes: volumes.size,
     unsaved: entry.unsaved ?? [],

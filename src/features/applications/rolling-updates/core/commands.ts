@@ -5,6 +5,7 @@ import { addEvent, decided, putTask, WHOLE_TASK } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { Change, Claim, ClusterState } from '#core/state/types.ts';
+import { lastingBranches } from '#core/state/undo-points.ts';
 import { backupOf, dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
@@ -246,7 +247,7 @@ export function checkKeptData(state: ClusterState, { revision, backups }: Revisi
     const known = state.dataSets.get(set);
     if (known === undefined || backupOf(known, root) === undefined)
       return refused('not_found', `the backup of ${set} that was kept with revision ${revision} has been removed`);
-    if (known.branches.length >= LIMITS.branchesPerSet)
+    if (lastingBranches(state, known).length >= LIMITS.branchesPerSet)
       return refused('limit', `${set} has no room for another branch; see task-org volume discard`);
   }
   return undefined;

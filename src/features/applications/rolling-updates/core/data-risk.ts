@@ -2,6 +2,7 @@ import { groupOwner } from '#core/state/groups.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { sameValue } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { lastingBranches } from '#core/state/undo-points.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { SAFE_ROLLBACK_VERSION } from '#model/first-check.ts';
@@ -70,7 +71,7 @@ export function uncoveredPaths(state: ClusterState, task: TaskRecord): string[] 
 }
 
 export const lacksRoomForBranches = (state: ClusterState, set: DataSetId): boolean =>
-  (state.dataSets.get(set)?.branches.length ?? 0) + BRANCHES_NEEDED > LIMITS.branchesPerSet;
+  lastingBranches(state, state.dataSets.get(set)).length + BRANCHES_NEEDED > LIMITS.branchesPerSet;
 
 /** Whether the task may store its data differently than `old` did. */
 export const changesProgram = (old: TaskSpec, { spec }: TaskRecord): boolean =>

@@ -1,3 +1,4 @@
+import { backupsFirst } from '#core/backup/repair.ts';
 import { type BackupRecord, newestBackup } from '#model/backups.ts';
 import { keptForOf } from '#model/kept-backups.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
@@ -25,8 +26,11 @@ export class Snapshots {
     this.contents = paths.contents.bind(paths);
   }
 
-  of({ set }: SlotData, backup: Pick<BackupRecord, 'root' | 'at' | 'spanMs' | 'holders' | 'pinned'>): Snapshot {
-    const { root, at, spanMs, pinned } = backup;
+  of(
+    { set }: SlotData,
+    backup: Pick<BackupRecord, 'root' | 'at' | 'spanMs' | 'holders' | 'pinned' | 'restoredAt'>,
+  ): Snapshot {
+    const { root, at, spanMs, pinned, restoredAt } = backup;
     const view = {
       id: root,
       kind: 'reason' in backup ? 'branch' : 'backup',
@@ -35,6 +39,8 @@ export class Snapshots {
       newest: backup === newestBackup(set),
       ...(pinned && { pinned: true }),
       ...keptForOf(pinned),
+      ...(restoredAt !== undefined && { restoredAt }),
+      ...('isUndoPoint' in backup && { isUndoPoint: true }),
     } as const;
     return { view, ...this.#paths.of(backup) };
   }
@@ -59,8 +65,7 @@ export class Snapshots {
     withOffsite: boolean | undefined,
     signal: AbortSignal,
   ): Promise<{ all: Snapshot[]; warnings: string[] }> {
-    const { backups = [], branches = [] } = slot.set ?? {};
-    const all = [...branches, ...backups].reverse().map((one) => this.of(slot, one));
+    const all = (slot.set ? backupsFirst(slot.set) : []).map((one) => this.of(slot, one));
     const warnings: string[] = [];
     const skip = (error: unknown): Snapshot[] => {
       warnings.push(toTaskOrgError(error).message);

@@ -15,7 +15,7 @@ import { BackupId, VolumeParam } from './volumes.ts';
 
 // Removes backups, branches and the data of removed tasks.
 
-const KeepManual = flag('a branch that was taken as a manual backup stays as that');
+const KeepManual = flag('a branch that is also a backup of the history, or a manual one, stays as that');
 
 export function removalRoutes(app: Routes, ctx: ApiContext): void {
   app.delete(
@@ -65,8 +65,10 @@ async function discard(
     throw new TaskOrgError('refused', `the replicated volume of ${set} has newer data than this backup`, {
       hint: `deploy its task again first, or delete all of its data with task-org volume rm ${set}`,
     });
+  const isBranch = ({ root }: BackupRecord): boolean => slot.set?.branches.some((one) => one.root === root) === true;
+  // `findBackup` prefers the backup to its undo point.
   const stays = (backup: BackupRecord): boolean =>
-    keepManual === true && backup.pinned !== undefined && 'reason' in backup;
+    keepManual === true && isBranch(backup) && (backup.pinned !== undefined || !('reason' in backup));
   let change = unchanged(ctx);
   for (const { root } of chosen.filter(stays))
     change = await proposeCommand(ctx, 'discard', unbranchBackup, { set, root });

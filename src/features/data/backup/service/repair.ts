@@ -1,11 +1,12 @@
 import { excludedFrom } from '#core/backup/exclusions.ts';
 import { DEFAULT_COPIES, runsOn as runnerOf } from '#core/backup/recovery-estimate.ts';
 import {
-  isPresent,
-  repairerAmong,
+  backupsFirst,
   backupsStoredOn,
+  isPresent,
   relocationsNeeded,
   type Repair,
+  repairerAmong,
   repairNeeded,
 } from '#core/backup/repair.ts';
 import { exemptMachine, isNewHolderEarly, knownHolders, wholeHolders } from '#core/backup/whole-backups.ts';
@@ -106,7 +107,7 @@ function strandedHere({ peer }: BackupContext, set: DataSetRecord, healthy: Read
 const onOneMember = (state: ClusterState, set: DataSetRecord, exempt: NodeId): Repair[] =>
   knownHolders(state, set.id).filter((id) => id !== exempt).length > 1
     ? []
-    : [...set.backups.toReversed(), ...set.branches].flatMap(({ root, holders }) => {
+    : backupsFirst(set).flatMap(({ root, holders }) => {
         const from = holders.filter((id) => state.peers.has(id));
         return from.length === 1 && from[0] !== exempt ? [{ root, missing: 1, from }] : [];
       });

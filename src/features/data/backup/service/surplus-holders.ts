@@ -1,5 +1,6 @@
 import { excludedFrom } from '#core/backup/exclusions.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
+import { backupsFirst } from '#core/backup/repair.ts';
 import { exemptMachine, othersNeeded } from '#core/backup/whole-backups.ts';
 import { type DataSetId, type DataSetRecord, newestBackup } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -56,7 +57,7 @@ function* surplusHere(ctx: BackupContext): Generator<Surplus> {
 async function release(ctx: BackupContext, { set, stay, isSurplus }: Surplus, signal: AbortSignal): Promise<void> {
   const { peer, blobs, log } = ctx;
   let isFirst = true;
-  for (const { root, sizeBytes, holders } of [...set.backups.toReversed(), ...set.branches]) {
+  for (const { root, sizeBytes, holders } of backupsFirst(set)) {
     if (!holders.some(isSurplus)) continue;
     const others = holders.filter((id) => id !== peer.self && isThere(peer)(id));
     const snapshot = { key: set.id, root, sizeBytes, others, isRepair: true, checksAll: isFirst };

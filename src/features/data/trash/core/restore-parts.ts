@@ -1,9 +1,16 @@
 import { ownerOf } from '#core/state/apply-data.ts';
 import { putDataSet } from '#core/state/change.ts';
 import { type Refusal, refused } from '#core/state/results.ts';
-import { backupsIn, openTrash, type Trashed } from '#core/state/trash.ts';
+import { openTrash, type Trashed } from '#core/state/trash.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { type BackupRecord, backupOf, compareBackup, type DataSetRecord, newestBackup } from '#model/backups.ts';
+import {
+  backupOf,
+  type BackupRecord,
+  compareBackup,
+  type DataSetRecord,
+  newestBackup,
+  snapshotsOf,
+} from '#model/backups.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { SecretKind } from '#model/task-secrets.ts';
 import {
@@ -44,7 +51,7 @@ export function backupsRefusal(state: ClusterState, { sets }: Trashed): Refusal 
   for (const set of [...sets.values()].map((trashed) => merged(state, trashed))) {
     if (set.branches.length > LIMITS.branchesPerSet)
       return refused('limit', `${set.id} would have over ${LIMITS.branchesPerSet} branches; discard some first`);
-    if (backupsIn(set).filter(({ pinned }) => pinned).length > LIMITS.pinnedBackupsPerSet)
+    if (snapshotsOf(set).filter(({ pinned }) => pinned).length > LIMITS.pinnedBackupsPerSet)
       return refused(
         'limit',
         `${set.id} would have over ${LIMITS.pinnedBackupsPerSet} manual backups; remove some first, or name one with --backup`,

@@ -18,6 +18,7 @@ import {
   trashEntries,
 } from '#core/state/trash.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
+import { asBackup, withBranch } from '#core/state/undo-points.ts';
 import { backupOf, type DataSetId, hasBackups, partsOfDataSet } from '#model/backups.ts';
 import { wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -185,20 +186,17 @@ export const recallBackup = defineCommand({
   since: TRASH_VERSION,
   schema: Closed({ id: TrashId, set: DataSetIdSchema, root: ChunkIdSchema }),
   apply: (change, { id, set, root }) => {
-    const { state, index } = change;
+    const { state } = change;
     const found = backupOf(trashedData.get(state, `${id}/${set}`), root);
     if (found === undefined) return notInTrash(id);
     const task = taskNamed(state, partsOfDataSet(set).taskName);
     const known = state.dataSets.get(set) ?? (task && { id: set, taskId: task.id, backups: [], branches: [] });
     if (known === undefined) return refused('not_found', `no task has the data ${set} now`);
     if (backupOf(known, root) !== undefined) return OK;
-    if (known.branches.length >= LIMITS.branchesPerSet)
-      return refused('limit', `${set} has ${LIMITS.branchesPerSet} branches already; discard some of them first`);
-    const { chosen: _chosen, held: _held, ...backup } = found;
-    putDataSet(change, {
-      ...known,
-      branches: [...known.branches, { ...backup, index, reason: 'taken from the trash' }],
-    });
+    const { chosen: _chosen, held: _held, ...backup } = asBackup(found);
+    const added = withBranch(change, known, backup, { reason: 'taken from the trash', isUndoPoint: true });
+    if ('code' in added) return added;
+    putDataSet(change, added);
     addEvent(change, 'backup.branched', set, `${set}: backup ${root} was taken from the trash, as a branch`);
     return OK;
   },

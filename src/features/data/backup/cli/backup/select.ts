@@ -22,7 +22,7 @@ export function backupById({ id, kept }: History, text: string | undefined): Bac
   const [found, ...others] = kept.filter((b) =>
     text === undefined ? b.newest : b.id.endsWith(text) || b.id.startsWith(text),
   );
-  if (others.length > 0)
+  if (others.some((other) => other.id !== found?.id))
     throw new TaskOrgError('invalid_input', `${text} matches ${others.length + 1} backups`, { hint });
   if (found !== undefined) return found;
   throw new TaskOrgError('not_found', `${id} has no backup ${text === undefined ? 'yet' : `or branch ${text}`}`, {
