@@ -200,7 +200,7 @@ export const COMMAND_SCHEMAS = {
   }),
   /** The proposer is short of space: removes those of `roots` that only a retention tier keeps. */
   'backup.thin': define('backup.thin', { set: DataSetIdSchema, roots: Type.Array(ChunkIdSchema, { maxItems: ROOTS }) }),
-  /** A kept backup or branch becomes the newest; what was the newest is kept as a branch. */
+  /** A kept backup or branch becomes the newest; what was the newest gets an undo point. */
   'backup.choose': define('backup.choose', { set: DataSetIdSchema, root: ChunkIdSchema }),
   'setting.set': define('setting.set', {
     key: Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9_./-]{0,127}$' }),

@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
+import type { NodeId } from './ids.ts';
 import { IndexSchema, NodeIdSchema, WallSchema } from './record-schemas.ts';
-import { RestoreReportSchema } from './restore-report.ts';
+import { type RestoreReport, RestoreReportSchema } from './restore-report.ts';
 import type { TypeOf } from './schema-type.ts';
 
 /** Of one data set. */
@@ -13,9 +14,13 @@ export const FailoverSchema = Type.Object({
   at: WallSchema,
   /** The machine that took over. */
   node: NodeIdSchema,
-  /** The owner has seen what it may have lost. */
+  /** It is not reported any more: the owner has seen it, or a branch has the writes that it lost. */
   isSeen: Type.Optional(Type.Literal(true)),
 });
 export type FailoverRecord = TypeOf<typeof FailoverSchema>;
+
+/** Whether a branch of lost writes has what the failover lost. */
+export const isLossOf = (branch: { readonly source: NodeId; readonly at: number }, failover: RestoreReport): boolean =>
+  mayHaveLostWrites(failover) && branch.source === failover.previousNode && branch.at >= (failover.backup?.at ?? 0);
 
 export const mayHaveLostWrites = ({ missingMs }: Pick<FailoverRecord, 'missingMs'>): boolean => missingMs !== 0;

@@ -51,7 +51,7 @@ export const LIMITS = {
   backupsPerSet: 100,
   /** Manual backups of one data set, kept in addition to those. */
   pinnedBackupsPerSet: 100,
-  /** Branches kept of one data set; data of one more stays where it is until some are discarded. */
+  /** Branches of one data set. The oldest undo point gives way; if there is none, further data stays on its machine. */
   branchesPerSet: 32,
   /** Machines named as holders of one backup. */
   holdersPerBackup: 64,

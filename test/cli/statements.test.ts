@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { printLosses } from '#cli/commands/node/what-if.ts';
-import { problemsShown } from '#features/monitoring/status/text.ts';
+import { problemLines, problemsShown } from '#features/monitoring/status/text.ts';
 import { statusOf } from '#cli/commands/status.ts';
 import { summarizeData } from '#cli/commands/task/summaries.ts';
 import { whyNeverPlaced } from '#core/master/place-on-cluster.ts';
@@ -177,7 +177,7 @@ describe('each kind of data location', () => {
     expect(status([c.taskView('t')]).data.atRisk).toBe(1);
   });
 
-  it('a branch is reported, but is not at risk', () => {
+  it('a branch of an earlier release is advice, and not at risk', () => {
     const c = withTask(BACKED_UP, 'saved');
     c.run(commit('t', 0, taken(2, generationOf(c), 2, { holders: [N1, N2, N3] })));
     c.run(desire('t', 'stopped'));
@@ -185,9 +185,23 @@ describe('each kind of data location', () => {
     c.run(choose('t', 0, 1));
     expect(status([c.taskView('t')])).toMatchObject({
       data: { atRisk: 0 },
-      problems: [{ next: 'task-org volume branches t', isAdvice: true }],
+      problems: [{ next: expect.stringContaining('task-org volume branches t --seen'), isAdvice: true }],
     });
   });
+});
+
+it('status names every task with lost writes, also one with a held backup', () => {
+  const task = withTask(BACKED_UP, 'saved').taskView('t');
+  const differs = { files: 2, sizeBytes: 4096 };
+  const lostWrites = [{ kind: 'branch', set: 't.0', index: 9, node: 'n2', backup: 'b', differs }];
+  const held = [{ backup: 'a', cause: 'shrunk', reason: 'it shrank' }];
+  const names = Array.from({ length: 12 }, (_, i) => `t${i}`);
+  const tasks = names.map((name) => ({ ...task, name, data: { ...task.data, lostWrites, held } }) as typeof task);
+  const shown = problemsShown(problemLines(status(tasks).problems));
+  const problem = 'writes on n2 were left behind (4 KiB in 2 files), and are kept as a branch';
+  expect(shown.filter(({ kind }) => kind === 'lost-writes')).toMatchObject(names.map((title) => ({ title, problem })));
+  expect(shown.filter(({ kind }) => kind === 'data')).toHaveLength(1);
+  expect(shown.some(({ isAdvice }) => isAdvice)).toBe(false);
 });
 
 describe('advice', () => {

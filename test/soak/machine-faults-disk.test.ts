@@ -138,7 +138,7 @@ describe.skipIf(lacks('lab', 'program:curl'))("faults of a machine's disks", { t
   it('a read-only disk: the task moves with every write, and the peer survives', async () => {
     await expectMove(3, 2, () => lab.disk(3, 'read-only'));
     expect(await rowOf(3, 3)).toContain('is read-only');
-    expect((await run(1, 'backup', 'ls', 'db')).stdout).not.toContain('branch');
+    expect((await run(1, 'backup', 'ls', 'db')).stdout).not.toMatch(/lost writes|undo point/);
   });
 
   it.skipIf(lacks('volumes'))('a replicated volume leaves a read-only disk with every write', async () => {

@@ -20,8 +20,6 @@ const SEED = process.env.TEST_SEED ?? 'stack-instants';
 const PREFIX = 'toinstant';
 const WAIT_MS = 240_000;
 const TASKS = ['album-app', 'album-db'];
-/** Of each data set, which may have 32. */
-const KEPT_BRANCHES = 16;
 
 describe.skipIf(lacks('soak', 'lab', 'volumes'))(`restores of a stack to random times, seed ${SEED}`, () => {
   const subnet = '10.197.0.0/24';
@@ -112,10 +110,6 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))(`restores of a stack to random 
     expect(withoutFile, plan).toEqual([]);
     expect(rows.filter((row) => row > at)).toEqual([]);
     restored.add(`${rows.at(-1)}`);
-
-    for (const { id, kept } of (await history()).items)
-      for (const branch of kept.filter(({ kind }) => kind === 'branch').slice(KEPT_BRANCHES))
-        await taskOrg('backup', 'rm', id, branch.id, '--yes');
   });
 
   it('restored many different states', () => {

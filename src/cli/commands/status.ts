@@ -193,6 +193,8 @@ function describeData({ tasks, atRisk }: Status['data']): string {
   return `at risk in ${atRisk} of ${tasks} ${tasks === 1 ? 'task' : 'tasks'} with data`;
 }
 
+const SUBJECTS: Partial<Record<Problem['kind'], string>> = { data: 'data of', 'lost-writes': 'lost writes of' };
+
 function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void {
   const { hasQuorum, master, machines, tasks, data, outdated } = status;
   const problems = problemLines(status.problems);
@@ -220,7 +222,7 @@ function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void 
   print('');
   const shown = problemsShown(problems);
   for (const { kind, title, problem, next, effect, severity } of shown) {
-    print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${title && ` ${title}`}: ${problem}`), width));
+    print(cutToWidth(escapeLine(`${SUBJECTS[kind] ?? kind}${title && ` ${title}`}: ${problem}`), width));
     if (effect) print(cutToWidth(escapeLine(`  ${severity}: ${effect}`), width));
     print(`  next: ${escapeLine(next)}`);
   }

@@ -1,6 +1,7 @@
 import { describeFault } from '#model/machine-faults.ts';
 import type { OffsiteProblemView } from '#model/offsite-views.ts';
 import { describeHold } from '#services/api/hold-text.ts';
+import { describeLostWrites, stepsForLostWrites } from '#services/api/lost-writes-text.ts';
 import type { FaultView, TaskView } from '#services/api/schemas.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 
@@ -43,11 +44,9 @@ export function warnOfBackups(tasks: readonly TaskView[]): void {
   warnOfFirst(warnings, (count) => `${count} more; see task-org backup ls`);
 }
 
-export function warnOfBranches(tasks: readonly TaskView[]): void {
-  const warnings = tasks.flatMap(({ name, data }) => {
-    if (!data?.branches) return [];
-    const branches = data.branches === 1 ? 'a branch' : `${data.branches} branches`;
-    return `writes of ${name} were set aside as ${branches}; see task-org volume branches ${name}`;
-  });
-  warnOfFirst(warnings, () => `${warnings.length} tasks have branches; see task-org volume branches`);
+export function warnOfLostWrites(tasks: readonly TaskView[]): void {
+  for (const { name, data } of tasks) {
+    const lost = data?.lostWrites;
+    if (lost) note(`warning: ${name}: ${describeLostWrites(lost)}; ${stepsForLostWrites(name, lost)}`);
+  }
 }

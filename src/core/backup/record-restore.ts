@@ -6,7 +6,7 @@ import { OK, refused } from '../state/results.ts';
 import type { Change } from '../state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
-import { MAX_FAILOVERS, mayHaveLostWrites } from '#model/failovers.ts';
+import { isLossOf, MAX_FAILOVERS, mayHaveLostWrites } from '#model/failovers.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -37,7 +37,8 @@ function recordFailover(change: Change, task: TaskRecord, slot: number, report: 
   const { failovers = [] } = set;
   const dispensable = failovers.find((one) => one.isSeen || !mayHaveLostWrites(one)) ?? failovers[0];
   const kept = failovers.length < MAX_FAILOVERS ? failovers : failovers.filter((one) => one !== dispensable);
-  putDataSet(change, { ...set, failovers: [...kept, { ...report, index, at, node }] });
+  const isSeen = set.branches.some((one) => one.setAsideAt && !one.isUndoPoint && !one.isSeen && isLossOf(one, report));
+  putDataSet(change, { ...set, failovers: [...kept, { ...report, index, at, node, ...(isSeen && { isSeen }) }] });
 }
 
 /** Records a restore report on the slot, in the task's history, as an event, and with the data if it is of a failover. No decision depends on it. */

@@ -244,7 +244,7 @@ export function addNewest(
 ): ApplyResult {
   if (!change.state.dataSets.has(known.id) && change.state.dataSets.size >= LIMITS.dataSets) return tooManySets();
   const former = newestBackup(known);
-  // Data can return to an earlier state. Each root is listed only once, at its latest position.
+  // Data can return to an earlier state. Each root is listed only once among the backups, at its latest position.
   let others = without(known, backup.root);
   // The backup may not descend from the newest one. A caretaker's replica may have started from an older backup, and
   // one machine may have written two histories under one generation after recoveries merged or the log was replayed.

@@ -5,6 +5,7 @@ import { LIMITS } from '#model/limits.ts';
 import { TIER_NAMES, type TierName } from '#model/retention.ts';
 import type { BackupPolicy } from '#model/task-spec.ts';
 import { sparedBackups } from './backup-rewrites.ts';
+import { formerlyHeld } from './undo-points.ts';
 
 // Which backups are kept. Every peer evaluates `retained` while it applies the log, so it reads no clock and no time zone, and a
 // change of its result needs a new records version.
@@ -119,10 +120,14 @@ export function thinnedTimes({ thinned, backups }: DataSetRecord, policy: Retent
 export function thinnable(set: DataSetRecord, policy: Retention | undefined, now: number): BackupRecord[] {
   if (policy?.tiers === undefined) return [];
   const spared = sparedBackups(set.watch).filter(({ until }) => until > now);
+  const mayBeHeldAgain = formerlyHeld(set);
   return set.backups
     .filter((backup) => !backup.pinned)
     .slice(0, -policy.keep)
-    .filter((backup) => !backup.held && !spared.some(({ root }) => root === backup.root));
+    .filter(
+      (backup) =>
+        !backup.held && !mayBeHeldAgain.includes(backup.root) && !spared.some(({ root }) => root === backup.root),
+    );
 }
 
 /**

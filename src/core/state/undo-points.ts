@@ -1,5 +1,6 @@
 import type { BackupRecord, BranchRecord, ChunkId, DataSetRecord, TakenBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import { isLossOf } from '#model/failovers.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { LIMITS } from '#model/limits.ts';
 import { UNDO_POINTS_VERSION } from '#model/undo-points.ts';
@@ -42,7 +43,11 @@ export function withBranch(
     addEvent(change, 'backup.dropped', set.id, `${set.id}: its oldest undo point, ${root}, gave way to a new branch`);
   const marks = hasUndoPoints(state) ? { ...cause, setAsideAt: at } : { reason: cause.reason };
   const others = set.branches.filter((branch) => !oldest.includes(branch));
-  return { ...set, branches: [...others, { ...backup, index, ...marks }] };
+  // Lost writes are reported in place of the failover's estimate.
+  const failovers = set.failovers?.map((one) =>
+    !cause.isUndoPoint && isLossOf(backup, one) ? { ...one, isSeen: true as const } : one,
+  );
+  return { ...set, branches: [...others, { ...backup, index, ...marks }], ...(failovers && { failovers }) };
 }
 
 /** The backup without what only a branch has. */

@@ -35,6 +35,30 @@ const Differs = Type.Object(
   { description: 'of lost writes: the files that the data lacks or has with other content' },
 );
 
+const MissingSeconds = Nullable(Type.Number({ description: 'at most this many seconds of writes; null if unknown' }));
+
+const LostWritesView = Type.Object({
+  kind: Type.Enum(['estimate', 'all', 'branch', 'unknown'], {
+    description:
+      'estimate: a failover started from older data. all: it found no backup. branch: the writes are kept. unknown: a branch of an earlier release',
+  }),
+  set: Type.String({ description: 'TASK.SLOT' }),
+  index: Type.Number({ description: 'its position in the log' }),
+  node: Type.String({ description: 'where they were written' }),
+  missingSeconds: Type.Optional(MissingSeconds),
+  backup: Type.Optional(Type.String({ description: 'the id of the branch' })),
+  differs: Type.Optional(Differs),
+});
+export type LostWritesView = Static<typeof LostWritesView>;
+
+const LastFailoverView = Type.Object({
+  at: Type.Number({ description: 'epoch ms' }),
+  node: Type.String({ description: 'the machine that took over' }),
+  previousNode: Type.String(),
+  source: Type.Enum(['backup', 'local', 'empty', 'replica'], { description: 'what it started from' }),
+  missingSeconds: MissingSeconds,
+});
+
 export const TaskDataView = Type.Object({
   recoveryPointAt: Nullable(
     Type.Number({ description: 'epoch ms: all that was written before is elsewhere too; null = nothing is' }),
@@ -103,7 +127,9 @@ export const TaskDataView = Type.Object({
       description: 'expected from the death of its machine to its start elsewhere; after a drill, until it is healthy',
     }),
   ),
-  branches: Type.Number(),
+  branches: Type.Number({ description: 'undo points and lost writes' }),
+  lostWrites: Type.Optional(Type.Array(LostWritesView, { description: 'those not yet marked as seen, oldest first' })),
+  lastFailover: Type.Optional(LastFailoverView),
   error: Type.String({ description: 'why there is no newer backup; empty when all is well' }),
 });
 export type TaskDataView = Static<typeof TaskDataView>;
@@ -252,7 +278,7 @@ export const ReplacedData = Type.Object({
       set: Type.String(),
       backup: Type.String(),
       former: Type.Optional(
-        Type.String({ description: 'the branch with the data from before; absent if it was the same' }),
+        Type.String({ description: 'the undo point with the data from before; absent if it was the same' }),
       ),
     }),
   ),
@@ -262,7 +288,7 @@ export type ReplacedData = Static<typeof ReplacedData>;
 
 export const RestoreView = Type.Object({
   backup: Type.String({ description: 'the backup that the task continues from' }),
-  former: Nullable(Type.String({ description: 'the branch that keeps the state before; null: nothing differed' })),
+  former: Nullable(Type.String({ description: 'the undo point with the state before; null: nothing differed' })),
   restarted: Type.Boolean(),
   warnings: UnsavedWarnings,
   into: Type.Optional(
@@ -397,7 +423,7 @@ export const RestoreReportView = Type.Object(
     backup: Nullable(Type.String({ description: 'id of the backup that was restored' })),
     backupAt: Nullable(Type.Number({ description: 'epoch ms' })),
     previousNode: Type.String(),
-    missingSeconds: Nullable(Type.Number({ description: 'at most this many seconds of writes; null if unknown' })),
+    missingSeconds: MissingSeconds,
   },
   { description: 'what the replica started from after a failover or a move' },
 );

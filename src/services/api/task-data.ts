@@ -22,6 +22,7 @@ import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { LastBackup } from '#ports/task-backups.ts';
 import { viewHolds, viewThinning } from './backup-marks.ts';
+import { viewLostWrites } from './lost-writes.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
 import { inTask } from '#model/data-paths.ts';
@@ -127,6 +128,7 @@ export function viewSlotData(
     drilledError: known?.drilled?.error ?? '',
     recoveryMs: known?.hostPath ? null : recoveryMsOf(peer, set, known, task, look),
     branches: known?.branches.length ?? 0,
+    ...viewLostWrites(peer.state(), [known]),
     error: withNames(peer.state(), look?.error ?? ''),
   };
 }
@@ -162,6 +164,7 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     const all = views.map(of);
     return all.includes(null) ? null : pick(...(all as number[]));
   };
+  const sets = task.slots.map(({ slot }) => peer.state().dataSets.get(dataSetOf(task.spec.name, slot)));
   const progress = views.find((v) => v.progress)?.progress;
   return {
     recoveryPointAt: worst((v) => v.recoveryPointAt, Math.min),
@@ -183,14 +186,12 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
       views.find((v) => v.comparedError)?.comparedError ?? '',
       views.flatMap((v) => v.held ?? []),
     ),
-    ...viewThinning(
-      task.slots.map(({ slot }) => peer.state().dataSets.get(dataSetOf(task.spec.name, slot))),
-      task,
-    ),
+    ...viewThinning(sets, task),
     drilledAt: worst((v) => v.drilledAt, Math.min),
     drilledError: views.map((v) => v.drilledError).find((e) => e !== '') ?? '',
     recoveryMs: worst((v) => v.recoveryMs, Math.max),
     branches: views.reduce((sum, v) => sum + v.branches, 0),
+    ...viewLostWrites(peer.state(), sets),
     error: views.map((v) => v.error).find((e) => e !== '') ?? '',
   };
 }

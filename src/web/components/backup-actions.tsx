@@ -1,6 +1,7 @@
 import { describeCost, describeUnread } from '#model/restore-cost-text.ts';
 import type { RestoreCost } from '#model/restore-needs.ts';
-import type { RestoreView } from '#services/api/schemas-data.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
+import type { BackupView, RestoreView } from '#services/api/schemas-data.ts';
 import { backupTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useQuery } from '../state/query.ts';
@@ -9,7 +10,7 @@ import { Action } from './forms.tsx';
 import { VerifyCheck, verifyIfChecked } from './verify-check.tsx';
 
 interface Props {
-  backup: { set: string; id: string; at: number; spanMs?: number; kind: string; pinned?: boolean; newest: boolean };
+  backup: Pick<BackupView, 'set' | 'id' | 'at' | 'spanMs' | 'kind' | 'newest' | 'isUndoPoint'> & { pinned?: boolean };
   onDone?: <T>(result: T) => T;
 }
 
@@ -29,13 +30,14 @@ function Cost({ set, id }: Pick<Props['backup'], 'set' | 'id'>) {
 
 /** Returns all data to a backup, or discards a branch or a manual backup. */
 export function BackupActions({ backup, onDone }: Props) {
-  const { set, id, kind, pinned, newest } = backup;
+  const { set, id, kind, pinned, newest, isUndoPoint } = backup;
   const isBranch = kind === 'branch';
+  const noun = isUndoPoint ? 'Undo point' : isBranch ? 'Branch' : 'Backup';
   return (
     <>
       <Action
         label={isBranch ? 'Use this data' : 'Restore'}
-        done={isBranch ? 'Branch restored' : 'Backup restored'}
+        done={isBranch ? 'Data restored' : 'Backup restored'}
         run={async (form) => {
           await verifyIfChecked(form, [{ set }]);
           const done = await call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true });
@@ -44,8 +46,8 @@ export function BackupActions({ backup, onDone }: Props) {
         }}
       >
         <p>
-          Return all data of {set} to {backupTime(backup)}? A running task restarts. Its current data is kept as a
-          branch.
+          Return all data of {set} to {backupTime(backup)}? A running task restarts. Its current data is kept as{' '}
+          {UNDO_POINT_TEXT}.
         </p>
         <Cost set={set} id={id} />
       </Action>
@@ -53,13 +55,13 @@ export function BackupActions({ backup, onDone }: Props) {
         <Action
           label="Discard"
           destructive
-          done={isBranch ? 'Branch discarded' : 'Backup discarded'}
-          run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=true`).then(onDone)}
+          done={`${noun} discarded`}
+          run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=${String(isBranch)}`).then(onDone)}
         >
           <p>
-            Delete the {kind} of {backupTime(backup)}? The present data stays.{' '}
-            {isBranch && pinned
-              ? 'So does the manual backup with this data.'
+            Delete the {noun.toLowerCase()} of {backupTime(backup)}? The present data stays.{' '}
+            {isUndoPoint || (isBranch && pinned)
+              ? 'So does a backup with this data. Other data stays in the trash for seven days.'
               : `The ${kind} stays in the trash for seven days.`}
           </p>
         </Action>

@@ -12,6 +12,7 @@ import { useQuery } from '../state/query.ts';
 import { href } from '../state/router.ts';
 import { useStore } from '../state/store.ts';
 import { Card, Notice } from './layout.tsx';
+import { LostWritesActions } from './lost-writes.tsx';
 
 /** The title of each kind, and the view that explains or mends it. */
 const SUBJECTS: Record<Problem['kind'], [title: string, route: (name: string) => string[]]> = {
@@ -19,6 +20,7 @@ const SUBJECTS: Record<Problem['kind'], [title: string, route: (name: string) =>
   machine: ['Machine', (name) => ['machines', name]],
   task: ['Task', (name) => ['tasks', name, 'why']],
   data: ['Data of', (name) => ['tasks', name, 'backups']],
+  'lost-writes': ['Lost writes of', (name) => ['tasks', name, 'backups']],
   image: ['Image', () => ['images']],
   offsite: ['Off-site copy', () => ['offsite']],
   domain: ['Domain', () => ['domains']],
@@ -31,12 +33,13 @@ const SUBJECTS: Record<Problem['kind'], [title: string, route: (name: string) =>
 function Item({ kind, name, title, problem, next, effect, severity }: ProblemLine) {
   const [subject, route] = SUBJECTS[kind];
   const isAdopting = useCluster().tasks.some((task) => task.name === name && task.state === 'copying');
-  const isNextLinked = kind === 'domain' || kind === 'update' || (kind === 'task' && !isAdopting);
+  const isNextLinked = ['domain', 'update', 'lost-writes'].includes(kind) || (kind === 'task' && !isAdopting);
   return (
     <li>
       <a href={href(...route(name))}>{`${subject} ${title}`.trim()}</a>
       <p>{problem}</p>
       {effect && <p>{`${severity}: ${effect}`}</p>}
+      {kind === 'lost-writes' && <LostWritesActions task={name} />}
       {!isNextLinked && <small>Next: {next}</small>}
     </li>
   );

@@ -71,8 +71,12 @@ export function useFiles<T>(set: string, what: string, query: Record<string, str
 }
 
 export function describeSnapshot(snapshot: SnapshotView): string {
-  const { id, kind, newest, pinned } = snapshot;
-  const notes = { backup: pinned ? ' (manual)' : '', branch: ' (branch)', offsite: ` (${id.split('@')[0]})` };
+  const { id, kind, newest, pinned, isUndoPoint } = snapshot;
+  const notes = {
+    backup: pinned ? ' (manual)' : '',
+    branch: isUndoPoint ? ' (undo point)' : ' (branch)',
+    offsite: ` (${id.split('@')[0]})`,
+  };
   return newest ? 'Now' : backupTime(snapshot) + notes[kind];
 }
 

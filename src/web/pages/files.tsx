@@ -239,7 +239,10 @@ function Browser({ set }: { set: string }) {
       {warnings.length > 0 && <Notice>{warnings.join('\n')}</Notice>}
       {shown?.kind === 'branch' && (
         <>
-          <p>This branch is data that was set aside. Put single files back, use all of it, or discard it.</p>
+          <p>
+            {shown.isUndoPoint ? 'A restore replaced this data.' : 'The task does not have these writes.'} Put single
+            files back, use all of it, or discard it.
+          </p>
           <div class="chips">
             <BackupActions backup={{ ...shown, set }} onDone={showPresent} />
           </div>

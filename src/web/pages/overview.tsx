@@ -1,11 +1,11 @@
 import { briefState, realTasks } from '#features/monitoring/status/text.ts';
 import type { StrategyView } from '#features/compute/strategies/schemas.ts';
-import type { Failover } from '#features/monitoring/web-page/client.ts';
 import type { NodeLoad } from '#model/facts.ts';
 import { taskLosesNothing, worstReplication } from '#features/data/replication/text.ts';
 import { describeCopies } from '#services/api/copies-text.ts';
 import type { NodeView, SlotView, TaskView } from '#services/api/schemas.ts';
 import { Exposure, exposureOf, WhatIf } from '../components/exposure.tsx';
+import { LastFailover } from '../components/failover.tsx';
 import { Choice } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link, Meter, Notice, PrimaryLink, Stat, toneOf } from '../components/layout.tsx';
 import { OffsiteStat, SiteLoss } from '../components/offsite.tsx';
@@ -115,21 +115,6 @@ function MachineCard({ node, replicas }: { node: NodeView; replicas: readonly Re
   );
 }
 
-function Subject({ step: { task, chain, strategy } }: { step: Failover['steps'][number] }) {
-  if (task) return <a href={href('tasks', task, 'why')}>{task}</a>;
-  if (chain)
-    return (
-      <>
-        chain <Link to="chains" name={chain} />
-      </>
-    );
-  return strategy ? (
-    <>
-      strategy <Link to="strategies" name={strategy} />
-    </>
-  ) : null;
-}
-
 /** Strategies that do not serve from their main architecture as they should. */
 function StrategyNotices() {
   const { data } = useQuery<{ items: StrategyView[] }>('/v1/strategies');
@@ -150,34 +135,6 @@ function StrategyNotices() {
         </Notice>
       ))}
     </>
-  );
-}
-
-function Timeline({ failover: { node, at, steps, replicas, recovered } }: { failover: Failover }) {
-  const outcome = replicas === 0 ? 'no task had to move' : `${recovered} of ${count(replicas, 'replica')} back`;
-  return (
-    <Card
-      title={`Failover of ${node}`}
-      actions={
-        <>
-          <small>{ago(at)}</small>
-          <span role="status" class={`badge ${recovered === replicas ? 'good' : 'warn'}`}>
-            {outcome}
-          </span>
-        </>
-      }
-    >
-      <ol class="timeline">
-        {[...steps.entries()].map(([i, step]) => (
-          <li key={i}>
-            <time>+{duration(step.at - at)}</time>
-            <div>
-              <Subject step={step} /> {step.text}
-            </div>
-          </li>
-        ))}
-      </ol>
-    </Card>
   );
 }
 
@@ -267,7 +224,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
 }
 
 export function Overview() {
-  const { nodes, tasks, failover, events } = useCluster();
+  const { nodes, tasks, events } = useCluster();
   const active = realTasks(tasks).filter(({ state }) => state !== 'stopped' && state !== 'finished');
   const replicas = active.flatMap((task) =>
     task.slots.filter(({ state }) => state !== 'finished').map((slot) => ({ ...slot, task })),
@@ -298,7 +255,7 @@ export function Overview() {
         </Card>
       )}
       <div class="columns">
-        {failover && <Timeline failover={failover} />}
+        <LastFailover />
         <Losses />
       </div>
       <Card title="Recent events" actions={<a href="#/events">All events</a>}>

@@ -1,5 +1,6 @@
 import type { RevisionView } from '#features/applications/rolling-updates/schemas.ts';
 import { describeCopies } from '#services/api/copies-text.ts';
+import { describeKind } from '#services/api/lost-writes-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
 import { BackupActions } from '../components/backup-actions.tsx';
@@ -74,7 +75,7 @@ function BackupList({ task }: { task: TaskView }) {
           Replica: (one) => one.slot,
           Kind: (one) => (
             <>
-              <Badge state={one.restored ? 'restored' : one.newest ? 'newest' : one.kind} />{' '}
+              <Badge state={describeKind(one)} />{' '}
               {one.pinned && <Badge state="manual" />} {one.held && <Badge state="held" />} <small>{one.reason}</small>
             </>
           ),

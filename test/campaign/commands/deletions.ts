@@ -136,20 +136,22 @@ export class Deletions {
     await startAnew(session, this.#steps, ['/jobs']);
   }
 
-  /** Deletes the oldest manual backup, or the oldest branch that is not one. */
+  /** Deletes the oldest manual backup, or the oldest branch. */
   async #removeBackup({ kind, fault }: Deletion, holder: string): Promise<void> {
     const session = this.#session;
     const own = this.#history.filter(({ task, newest }) => task === holder && !newest);
-    const target = own.findLast(({ pinned }) => pinned === (kind === 'backup-rm'));
+    const target = own.findLast((one) => (kind === 'backup-rm' ? one.pinned : one.kind === 'branch' && !one.pinned));
     if (target === undefined) return session.fail('not-kept', `${holder} has lost the backup that was to be removed`);
     const args = [...kind.split('-'), holder, target.id];
     await expectRefusal(session, args);
     await this.#expectHistory(`${kind} without --yes`);
-    const isGone = async (): Promise<boolean> =>
-      (await session.lastingBackups()).every(({ set, id }) => set !== target.set || id !== target.id);
+    // The discard of an undo point leaves the backup with its id, and the removal of that backup takes both.
+    const isTarget = (one: typeof target): boolean =>
+      one.set === target.set && one.id === target.id && (kind === 'backup-rm' || one.kind === 'branch');
+    const isGone = async (): Promise<boolean> => !(await session.lastingBackups()).some(isTarget);
     for (const replacement of session.replacements) replacement.isBack ||= replacement.keptIn === target.id;
     await insist(session, { name: kind, args: [...args, '--yes'], fault }, isGone);
-    this.#history = this.#history.filter((backup) => backup !== target);
+    this.#history = this.#history.filter((backup) => !isTarget(backup));
     await this.#up();
     if (!(await isGone())) session.fail('not-applied', `${target.id} is still listed`);
   }

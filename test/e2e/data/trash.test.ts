@@ -180,5 +180,5 @@ test('the writes of a machine that was off reach the trash, and not the next tas
   expect(existsSync(file(1))).toBe(false);
   expect(await follow(deleted)).not.toContain('may be in no backup');
   expect(readFileSync(file(2), 'utf8')).toBe('saved');
-  expect(await ok('backup ls app')).not.toContain('branch');
+  expect(await ok('volume branches -q app')).toBe('');
 });

@@ -102,7 +102,7 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     expect(after).toMatchObject({ generation: before?.generation, data: { copiesWanted: 1 } });
   });
 
-  it('goes back to an earlier state; the later one is a branch, compared and taken up again', async () => {
+  it('goes back to an earlier state; the later one is an undo point, compared and taken up again', async () => {
     await write('two');
     const [newest, former] = await backups();
     expect(await refused('backup', 'restore', 'notes', String(former?.id))).toContain('--yes');
@@ -111,7 +111,8 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     expect(await list()).toBe('again');
     const branches = await rows<BackupView>('volume', 'branches', 'notes');
     expect(branches.map((b) => b.id)).toEqual([newest?.id]);
-    expect(await ok('ps')).toMatch(/SET ASIDE.*1 branch/s);
+    expect(branches).toMatchObject([{ isUndoPoint: true, replacedBy: former?.id }]);
+    expect(await ok('ps')).not.toContain('LOST WRITES');
     expect(await ok('volume', 'diff', 'notes')).toBe('~ volume/data/list  6B -> 4B\n');
     await ok('volume', 'promote', 'notes', String(newest?.id), '--yes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));

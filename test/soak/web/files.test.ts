@@ -167,7 +167,7 @@ test.skipIf(lacks('soak', 'program:chromium'))(
     ]);
     expect([saved.suggestedFilename(), readFileSync(await saved.path(), 'utf8')]).toEqual(['note', 'aside\n']);
     for (const within of [page, dialog]) await within.getByRole('button', { name: 'Discard' }).click();
-    await page.getByText('Branch discarded').waitFor();
+    await page.getByText('Undo point discarded').waitFor();
     expect(await rows('volume', 'branches', 'album')).toEqual([]);
   },
 );

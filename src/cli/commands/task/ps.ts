@@ -8,7 +8,7 @@ import type { TaskList, TaskView } from '#services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '#terminal/command.ts';
 import { age, applyFilters, type Column, type ListOptions, printList, shortId } from '#terminal/output.ts';
 import { warnOfReplication } from '#features/data/replication/client.ts';
-import { warnOfBackups, warnOfBranches, warnOfOffsite, warnOfTaskFaults } from '../warnings.ts';
+import { warnOfBackups, warnOfLostWrites, warnOfOffsite, warnOfTaskFaults } from '../warnings.ts';
 import { inSeconds } from './stack-times.ts';
 import { briefState } from '#features/monitoring/status/text.ts';
 import { summarizeData } from './summaries.ts';
@@ -102,12 +102,6 @@ function updateOf({ update, slots }: TaskView): string {
   return update.updated < slots.length ? `${update.status} ${update.updated}/${slots.length}` : update.status;
 }
 
-const BRANCH_COLUMN: Column<TaskView> = {
-  title: 'SET ASIDE',
-  priority: 'low',
-  value: ({ data }) => (data?.branches ? `${data.branches} branch${data.branches === 1 ? '' : 'es'}` : ''),
-};
-
 export function psCommand(program: Command): void {
   const command = listOptions(
     program.command('ps').description('list tasks').option('-a, --all', 'include stopped and finished tasks'),
@@ -143,7 +137,6 @@ export function psCommand(program: Command): void {
         ...(listing.items.some((t) => t.offsite) ? [OFFSITE] : []),
         ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
         ...(listing.items.some((t) => t.shares) ? [SHARED] : []),
-        ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
         { title: 'DATA', priority: 'high', value: summarizeData, isSummary: true },
         { title: 'PORTS', priority: 'high', value: ports, width: listing.items.some((t) => t.domains) ? 60 : 30 },
         {
@@ -165,7 +158,7 @@ export function psCommand(program: Command): void {
     warnOfTaskFaults(shown);
     warnOfReplication(shown);
     warnOfBackups(shown);
-    warnOfBranches(shown);
+    warnOfLostWrites(shown);
     warnOfOffsite(listing.offsiteProblems);
   });
 }

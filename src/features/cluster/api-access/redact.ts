@@ -19,7 +19,7 @@ const NAMES = `active address addresses after aliases announced architecture att
   hostFingerprint hostIp hostname id image imageMissingOn ingress inSync internal items job lan lastJob lastOn legoImage live machine
   machines master masterName member members name names networks newerImage node node_ID nodeId nodeName nodes only onlyHistoryOf
   otherUsers outgoing parameters peer port ports previousNode primary publishedOn publishOn range ref reference registry relay release
-  removed replacement repoDigest repository running runs runsOn runsWith seed seenBy self separates server service session session_ID set
+  removed replacedBy replacement repoDigest repository running runs runsOn runsWith seed seenBy self separates server service session session_ID set
   silent site stack stacks strategy submission subnet successor task taskId taskIds tasks to trustedProxies unaccounted
   unhealthyDependency unknown unreachable unsaved upload url value variables variant variants version vip volume volumes voters waitingFor
   withoutData yieldsTo`;

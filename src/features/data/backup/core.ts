@@ -10,6 +10,7 @@ import { formatGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
+import { expireUndoPoints, markSeen, recordDifference, undoPointExpiry } from './core-branches.ts';
 import { holdBackup, recordLiveCheck, releaseHolds, unbranchBackup } from './core-checks.ts';
 import { extendHandOver } from './core-hand-over.ts';
 import { commitHostPathBackup, declareHostPath } from './core-host-paths.ts';
@@ -106,6 +107,9 @@ export const backupCore: FeatureCore = {
     releaseHolds,
     unbranchBackup,
     copyBackupToTrash,
+    expireUndoPoints,
+    recordDifference,
+    markSeen,
     trashBackups,
     trashDataSets,
     recordRestore,
@@ -120,5 +124,5 @@ export const backupCore: FeatureCore = {
     stopForReplacement,
     endReplacement,
   ],
-  controllers: [prefetchController, replacementController],
+  controllers: [prefetchController, replacementController, undoPointExpiry],
 };

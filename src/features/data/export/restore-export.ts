@@ -188,7 +188,7 @@ async function checkNames(client: ApiClient, clusterId: string, tasks: readonly 
       'name_in_use',
       `nothing was changed: the cluster has tasks of its own called ${taken.map(({ name }) => name).join(', ')}`,
       {
-        hint: "remove them first (task-org rm), or restore others alone (--only TASK...); task-org restore TASK --from TARGET brings back a task's data and keeps the present data as a branch",
+        hint: "remove them first (task-org rm), or restore others alone (--only TASK...); task-org restore TASK --from TARGET brings back a task's data and keeps the present data as an undo point",
       },
     );
 }

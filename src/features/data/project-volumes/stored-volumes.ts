@@ -128,7 +128,7 @@ export async function stageSelection(
   return { root, ...size, newBytes: 0, holders, at: clock.wall(), source: peer.self, ...lineage };
 }
 
-/** The previous state is kept as a branch. */
+/** The previous state is kept as an undo point. */
 export async function replaceParts(
   ctx: MountContext,
   name: string,

@@ -73,7 +73,7 @@ export function volumeRoutes(app: Routes, ctx: MountContext, api: ApiContext): v
           pattern: `^${PATH}(,${PATH}){0,${MAX_IMPORTED_VOLUMES - 1}}$`,
           description: `up to ${MAX_IMPORTED_VOLUMES} from /mounts/import-places, separated by commas`,
         }),
-        replace: flag('also volumes that have data, which is kept as a branch'),
+        replace: flag('also volumes that have data, which is kept as an undo point'),
       }),
       body: bytesOf(TAR_TYPE, 'a tar archive with a directory at each of the paths'),
     }),

@@ -124,7 +124,7 @@ export const certificateAlert = ({ name, kind, message }: CertificateProblem): A
 
 export const branchAlerts = ({ id, branches }: DataSetRecord, sinceIndex: number): Alert[] =>
   branches
-    .filter(({ index }) => index > sinceIndex)
+    .filter(({ index, isUndoPoint }) => index > sinceIndex && !isUndoPoint)
     .map(({ index }) =>
       alert(
         'branch.created',

@@ -6,6 +6,7 @@ export interface Problem {
     | 'machine'
     | 'task'
     | 'data'
+    | 'lost-writes'
     | 'image'
     | 'offsite'
     | 'domain'

@@ -45,7 +45,7 @@ export const hasData = ({ data, unprotected = [], slots, shares, hostPathBackups
 
 /**
  * The most urgent risk, if there is any. Given the number of `machines` that can hold data, it skips what is no fault:
- * copies for which the cluster is too small, a routine backup that takes long, and branches, which the owner may want to keep.
+ * copies for which the cluster is too small, and a routine backup that takes long. Lost writes are no risk, and are reported apart.
  */
 export function dataRiskOf(task: TaskView, machines = Number.POSITIVE_INFINITY): DataRisk | undefined {
   if (task.state === 'copying') return undefined;
@@ -127,8 +127,8 @@ function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
     const next = task.offsite ? 'offsite now' : 'offsite add NAME URL --key-file FILE';
     if (state !== 'ok')
       return risk(state === 'stale' ? 'BACKUP STALE' : 'NO BACKUP', reason ? `${problem}: ${reason}` : problem, next);
-    // What remains concerns backups in the cluster, of which only branches need attention.
-    if (data.branches === 0) return undefined;
+    // What remains concerns backups in the cluster.
+    return undefined;
   }
   // From here on, a replicated volume is in sync, and its failover does not depend on its backup.
   const isReplicated = worst !== undefined;
@@ -147,7 +147,7 @@ function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
   const done = progress && describeBackupProgress(progress);
   const percent = progress && Math.min(99, Math.floor((100 * progress.doneBytes) / Math.max(1, progress.totalBytes)));
   // Replication copies a mistake at once, so a volume without a backup is at risk even while it is in sync.
-  if (data.recoveryPointAt === null && data.history !== 'offsite')
+  if (data.recoveryPointAt === null)
     return done
       ? risk(`FIRST BACKUP ${percent}%`, `its first backup is running: ${done}`, `backup ls ${name}`)
       : risk(
@@ -177,13 +177,6 @@ function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
     const otherwise = `to fail over from backups instead: task-org volume convert ${name} --to none`;
     return risk('NOT REPLICATED', problem, `${next(name)}; ${otherwise}`, true);
   }
-  if (data.branches > 0 && !wantsFaults)
-    return risk(
-      'WRITES SET ASIDE',
-      'other data is kept as a branch until you discard it',
-      `volume branches ${name}`,
-      true,
-    );
   if (data.thinned) {
     const problem = `its history lacks ${data.thinned.backups} of the backups that its policy keeps, because space ran short`;
     return risk(

@@ -8,6 +8,7 @@ import type { ConsensusView } from '#services/api/views-consensus.ts';
 import type { ProblemFields } from '#services/api/feature-views.ts';
 import type { CapacityView } from '#features/cluster/capacity/model.ts';
 import { ADDRESS_TASK } from '#features/network/https-domains/text.ts';
+import { describeLostWrites, hasLostWrites, stepsForLostWrites } from '#services/api/lost-writes-text.ts';
 import { causeOfRisk, explainCauses, isAway } from './causes.ts';
 import { deploymentProblems } from './failed-deployments.ts';
 import type { Problem } from './problem.ts';
@@ -153,6 +154,13 @@ function dataProblems(task: TaskView, nodes: readonly NodeView[], causedBy: stri
   ];
 }
 
+function lostWritesProblems({ name, data }: TaskView): Problem[] {
+  const lost = data?.lostWrites;
+  if (lost === undefined) return [];
+  const about = { name, problem: describeLostWrites(lost), next: stepsForLostWrites(name, lost) };
+  return [{ kind: 'lost-writes', ...about, ...(!hasLostWrites(lost) && { isAdvice: true }) }];
+}
+
 function tieBreakerProblems(tieBreaker: TaskList['tieBreaker']): Problem[] {
   if (!tieBreaker?.next) return [];
   const { message, next, state } = tieBreaker;
@@ -188,6 +196,7 @@ export function problemsOf(
     ),
     ...items.filter((task) => !isQueued(task)).flatMap(taskProblems),
     ...items.filter(isQueued).flatMap(taskProblems),
+    ...items.flatMap(lostWritesProblems),
     ...risks,
     ...(tasks.deletedFiles ?? []).map(
       ({ task, backup, liveFolder }): Problem => ({
@@ -218,9 +227,9 @@ export function problemsOf(
   return explainCauses(all, nodes, items);
 }
 
-/** The first of each kind has precedence, so that many failing tasks do not hide a domain's problem. */
+/** The first of each kind has precedence, so that many failing tasks do not hide a domain's problem. Lost writes are all shown. */
 export function problemsShown<T extends Problem>(problems: readonly T[]): T[] {
   const firsts = [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((ofKind) => ofKind.slice(0, 1));
   const shown = new Set([...new Set([...firsts, ...problems])].slice(0, Math.max(MAX_PROBLEMS, firsts.length)));
-  return problems.filter((problem) => shown.has(problem));
+  return problems.filter((problem) => shown.has(problem) || (problem.kind === 'lost-writes' && !problem.isAdvice));
 }

@@ -7,7 +7,7 @@ import { expectStoppable, replaceData } from '#services/api/replace-data.ts';
 import type { RestoreView } from '#services/api/schemas-data.ts';
 import type { SlotData } from '#services/api/views-data.ts';
 
-/** Makes a slot continue from `backup`. Its present data becomes a branch. */
+/** Makes a slot continue from `backup`. Its present data gets an undo point. */
 export async function restoreSlot(
   ctx: ApiContext,
   { id, task }: SlotData,

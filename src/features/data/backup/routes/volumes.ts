@@ -29,6 +29,7 @@ import {
   viewDrill,
   viewVolume,
 } from '#services/api/views-data.ts';
+import { markSeen } from '../core-branches.ts';
 import { releaseHolds } from '../core-checks.ts';
 import { backUpSlot, withHostPaths } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
@@ -226,7 +227,7 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
 
   app.post(
     '/volumes/:volume/restore',
-    route('operator', 'Restore a backup or branch; the current data is kept as a branch', RestoreView, {
+    route('operator', 'Restore a backup or branch; the current data is kept as an undo point', RestoreView, {
       params: VolumeParam,
       body: fields({
         backup: Type.Optional(BackupId),
@@ -251,6 +252,18 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
       if (set === undefined || newestBackup(set) === undefined)
         throw new TaskOrgError('not_found', `${id} has no backup yet`, { hint: 'task-org backup now TASK' });
       return await verifySet(ctx, set);
+    },
+  );
+
+  app.post(
+    '/volumes/:volume/seen',
+    route('operator', 'Stop reporting lost writes; nothing is deleted', ChangeView, {
+      params: VolumeParam,
+      body: fields({ upTo: Type.Integer({ minimum: 0, description: 'the `index` of the last one that was seen' }) }),
+    }),
+    async ({ params, body }) => {
+      const { id } = findSlot(peer, params.volume);
+      return await proposeCommand(ctx, `marking the lost writes of ${id}`, markSeen, { set: id, upTo: body.upTo });
     },
   );
 

@@ -8,6 +8,7 @@ import { createHoldingsCheck } from './holdings-check.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { BackupContext } from './context.ts';
+import { measureLostWrites } from './lost-writes.ts';
 import { removeAbandonedStaging } from './running-data.ts';
 import { createStandbys, freeStandbySpace, standbyItems } from './standbys.ts';
 import { createSurplusRelease, surplusItems } from './surplus-holders.ts';
@@ -111,6 +112,7 @@ export function createRounds(
     // First, because the other steps may fail for lack of space.
     await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(ctx, signal);
+    await measureLostWrites(ctx, signal);
     // After the stamps of removed data are gone, and before the steps that can take hours.
     if (due.collect)
       await ctx.blobs.collect(signal).catch((error: unknown) => {

@@ -15,7 +15,7 @@ type Flags = SourceFlags & Omit<TasksRequest, 'names'> & { readonly only?: strin
 export function restoreCommand(offsite: Command, loadRestores: () => Promise<FeatureRestores>): void {
   const command = offsite
     .command('restore', { hidden: true })
-    .description('restore tasks, a stack or one path from a snapshot; the current data is kept as a branch')
+    .description('restore tasks, a stack or one path from a snapshot; the current data is kept as an undo point')
     .argument('<target>', 'name or URL of a target, or the directory of an export')
     .argument('[task...]', 'TASK, TASK.SLOT, or a single TASK:/path')
     .option('--stack <name>', 'every task of this Compose project, all or none')

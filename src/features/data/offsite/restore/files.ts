@@ -20,6 +20,7 @@ import { showProgress } from '#terminal/progress.ts';
 import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
 import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { Source } from '#features/data/export/client.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { isolatePath } from './isolated-path.ts';
 import { findSavedHostPath, findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
@@ -101,7 +102,7 @@ export async function restorePath(
     note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
   const changes = plan && plan.counts.added + plan.counts.changed + plan.counts.removed;
   const setsAside = changes === undefined || changes > (plan?.differing?.count ?? 0);
-  note(`Everything else stays${setsAside ? '; the current data is kept as a branch' : ''}.`);
+  note(`Everything else stays${setsAside ? `; the current data is kept as ${UNDO_POINT_TEXT}` : ''}.`);
   note('Tasks that use the data are stopped for this, and started again.');
   await warnOfStoppedDependencies(client, [{ set }]);
   if (cost) note(escapeLine(describeCost([cost])));

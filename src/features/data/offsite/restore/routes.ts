@@ -19,7 +19,7 @@ function restoreRoutes(app: Routes, ctx: WriterContext): void {
     '/import/switch',
     route(
       'admin',
-      'Continue data sets from imported snapshots, all or none; the current data is kept as branches',
+      'Continue data sets from imported snapshots, all or none; the current data is kept as undo points',
       ReplacedData,
       { body: SwitchRequest },
     ),
@@ -29,7 +29,7 @@ function restoreRoutes(app: Routes, ctx: WriterContext): void {
     '/import/path',
     route(
       'admin',
-      'Replace one file or directory by that of an imported snapshot; the current data is kept as a branch',
+      'Replace one file or directory by that of an imported snapshot; the current data is kept as an undo point',
       ReplacedPath,
       {
         body: PathRequest,
@@ -40,13 +40,18 @@ function restoreRoutes(app: Routes, ctx: WriterContext): void {
   );
   app.put(
     '/import/files',
-    route('admin', 'Replace one file or directory of a data set; the current data is kept as a branch', ReplacedData, {
-      querystring: fields({
-        set: DataSetIdSchema,
-        path: Type.String({ maxLength: 4096, description: 'as changes name it: volume/data/file, work/file' }),
-      }),
-      body: bytesOf(TAR_TYPE, 'a tar archive of that path, under that name, and of the directories above it'),
-    }),
+    route(
+      'admin',
+      'Replace one file or directory of a data set; the current data is kept as an undo point',
+      ReplacedData,
+      {
+        querystring: fields({
+          set: DataSetIdSchema,
+          path: Type.String({ maxLength: 4096, description: 'as changes name it: volume/data/file, work/file' }),
+        }),
+        body: bytesOf(TAR_TYPE, 'a tar archive of that path, under that name, and of the directories above it'),
+      },
+    ),
     (request, reply) =>
       withBody(request, TAR_TYPE, (archive) => {
         const [{ set, path }, signal] = [request.query, whileWaited(reply)];

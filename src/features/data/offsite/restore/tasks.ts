@@ -11,6 +11,7 @@ import { verifyPresent } from '#terminal/verify-option.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '#features/data/export/client.ts';
 import type { FeatureRestores } from '#features/restore-hooks.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { type Plan, planRestore, selectStack, selectTasks, setsOf } from './plan.ts';
 import type { SwitchRequest } from './schemas.ts';
@@ -110,7 +111,7 @@ async function showPlan(client: ApiClient, source: Source, { names, stack, verif
   if (plan.missing.length > 0) note(`${plan.missing.join(', ')}: not in the cluster; created as in the snapshot.`);
   printWarnings(plan.warnings);
   if (sets.length > 0) {
-    note('Later writes are not in it; the current data is kept as branches.');
+    note(`Later writes are not in it; the current data is kept as ${UNDO_POINT_TEXT}.`);
     note(
       `After the download, the running tasks${stack ? ` of ${stack}` : ''} are stopped for this, and started again.`,
     );

@@ -18,6 +18,7 @@ import {
   shortId,
 } from '#terminal/output.ts';
 import { queryString } from '#client/query-string.ts';
+import { describeKind } from '#services/api/lost-writes-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 
 export const copiesOf = (v: { readonly copies: number; readonly copiesWanted: number }): string =>
@@ -33,7 +34,7 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
   return [
     { title: 'ID', value: (b) => (options.trunc === false ? b.id : shortId(b.id)) },
     { title: 'TASK', priority: 'key', value: (b) => b.set, width: 32 },
-    { title: 'KIND', priority: 'high', value: (b) => (b.restored ? 'restored' : b.newest ? 'newest' : b.kind) },
+    { title: 'KIND', priority: 'high', value: describeKind },
     { title: 'HELD', priority: 'high', value: (b) => (b.held ? 'yes' : ''), isSummary: true },
     { title: 'AGE', priority: 'high', value: (b) => age(completedAt(b)) },
     { title: 'SOURCE', priority: 'low', value: (b) => b.source, width: 24 },
@@ -73,7 +74,13 @@ export function lsCommand(backup: Command): void {
   );
   clientAction(command, async (client, task: string | undefined, options: ListOptions) => {
     const listing = await listBackups(client, task);
-    printList(listing, backupColumns(options), (b) => b.id, options);
+    // An undo point may have the id of a backup.
+    const isRepeated = (one: BackupView): boolean =>
+      one.isUndoPoint === true &&
+      listing.items.some(({ id, set, kind }) => kind === 'backup' && id === one.id && set === one.set);
+    const items =
+      options.quiet && !options.filter?.length ? listing.items.filter((one) => !isRepeated(one)) : listing.items;
+    printList({ ...listing, items }, backupColumns(options), (b) => b.id, options);
     if (options.quiet || (listing.items.length > 0 && !listing.items.some(({ held }) => held))) return;
     for (const volume of (await listVolumes(client, task)).items)
       printWarnings(

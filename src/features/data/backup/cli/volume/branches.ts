@@ -1,40 +1,62 @@
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
+import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TreeChange } from '#ports/data-trees.ts';
+import { describeDifference, describeLostWrites } from '#services/api/lost-writes-text.ts';
+import type { BackupView } from '#services/api/schemas-data.ts';
 import type { RemovalView } from '#services/api/schemas-trash.ts';
 import { clientAction, examples, formatOption, listOptions } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
-import { bytes, type ListOptions, note, print, printList } from '#terminal/output.ts';
+import { bytes, type Column, type ListOptions, note, print, printList, shortId } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
-import { backupColumns, listBackups } from '../backup/ls.ts';
+import { backupColumns, listBackups, listVolumes } from '../backup/ls.ts';
 import { restoreFrom } from '../backup/restore.ts';
 
 const MARKS = { added: '+', removed: '-', changed: '~' } as const;
 
+const BRANCH_COLUMNS: Column<BackupView>[] = [
+  { title: 'DIFFERS', priority: 'high', value: ({ differs }) => (differs ? describeDifference(differs) : '') },
+  { title: 'EXPIRES', value: ({ expiresAt }) => (expiresAt === undefined ? 'never' : formatTime(expiresAt)) },
+];
+
 export function branchCommands(volume: Command): void {
   const branches = listOptions(
-    volume.command('branches [task]').description('list branches: data set aside by a failover or a restore'),
+    volume
+      .command('branches [task]')
+      .description('list lost writes, which a failover left behind, and the undo points of restores')
+      .option('--seen', 'stop reporting these lost writes as a problem; nothing is deleted'),
   );
-  branches.addHelpText('after', examples('task-org volume branches db', 'task-org volume branches --format json'));
-  clientAction(branches, async (client, task: string | undefined, options: ListOptions) => {
+  branches.addHelpText('after', examples('task-org volume branches db', 'task-org volume branches db --seen'));
+  clientAction(branches, async (client, task: string | undefined, options: ListOptions & { seen?: boolean }) => {
+    if (options.seen && options.filter?.length)
+      throw new TaskOrgError('invalid_input', '--seen takes no --filter', { hint: 'name a task instead' });
+    // Read first, so that nothing is marked that the list does not show.
+    const volumes = await listVolumes(client, task);
     const listing = await listBackups(client, task);
     const items = listing.items.filter((b) => b.kind === 'branch');
-    printList({ ...listing, items }, backupColumns(options), (b) => b.id, options);
+    printList({ ...listing, items }, [...backupColumns(options), ...BRANCH_COLUMNS], (b) => b.id, options);
+    for (const { id, lostWrites } of volumes.items) {
+      if (lostWrites === undefined) continue;
+      const upTo = lostWrites.at(-1)?.index;
+      if (options.seen) await client.json('POST', `/v1/volumes/${encodeURIComponent(id)}/seen`, { upTo });
+      else if (options.quiet || options.format === 'json') continue;
+      note(`${id}: ${describeLostWrites(lostWrites)}${options.seen ? '; marked as seen' : ''}`);
+    }
   });
 
   const diff = volume
     .command('diff <task> [branch]')
-    .description('compare a branch (default: the latest) with the newest backup')
+    .description('compare a branch (default: the latest lost writes, or else undo point) with the newest backup')
     .addOption(formatOption('table, or json (one object a line)'));
   diff.addHelpText(
     'after',
     `${examples('task-org volume diff db', 'task-org volume diff db 4x7aqz2ldm3e')}\n\n+ only in the branch, - not in it, ~ different content`,
   );
   clientAction(diff, async (client, task: string, branch: string | undefined, options: { format?: string }) => {
-    const latest = (await listBackups(client, task)).items.find((b) => b.kind === 'branch')?.id;
-    const backup = branch ?? latest;
+    const all = (await listBackups(client, task)).items.filter((b) => b.kind === 'branch');
+    const backup = branch ?? (all.find(({ isUndoPoint }) => !isUndoPoint) ?? all[0])?.id;
     if (backup === undefined)
       throw new TaskOrgError('not_found', `${task} has no branches`, { hint: `task-org backup ls ${task}` });
     const path = `/v1/volumes/${encodeURIComponent(task)}/changes?backup=${encodeURIComponent(backup)}`;
@@ -51,7 +73,7 @@ export function branchCommands(volume: Command): void {
 
   const promote = volume
     .command('promote <task> <branch>', { hidden: true })
-    .description('restore a task from a branch; its current data becomes a branch')
+    .description('restore a task from a branch; its current data is kept as an undo point')
     .addOption(verifyOption())
     .option('-y, --yes', 'do not ask');
   promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
@@ -70,8 +92,13 @@ export function branchCommands(volume: Command): void {
     const { trash } = await client.json<RemovalView>('POST', route, { backups: ids, keepManual: true });
     for (const id of ids) print(id);
     const { items } = await listBackups(client, task).catch(() => ({ items: [] }));
-    const manual = ids.filter((one) => items.some((kept) => kept.pinned && kept.id.endsWith(one)));
-    for (const id of manual) note(`${id} stays as a manual backup, until task-org backup rm ${task} ${id}`);
-    if (manual.length < ids.length) noteDeletedData(trash, `that part of the history of ${task}`);
+    const left = ids.flatMap((one) => items.find(({ id }) => id.endsWith(one) || id.startsWith(one)) ?? []);
+    for (const { id, pinned } of left)
+      note(
+        pinned
+          ? `${shortId(id)} stays as a manual backup, until task-org backup rm ${task} ${shortId(id)}`
+          : `${shortId(id)} stays as a backup of the history`,
+      );
+    if (left.length < ids.length) noteDeletedData(trash, `that part of the history of ${task}`);
   });
 }
