@@ -1,4 +1,5 @@
 import { formatBytes } from '#model/human-units.ts';
+import { shortId } from '#model/terminal-text.ts';
 import type { BackupView, LostWritesView } from './schemas-data.ts';
 
 // The page bundles this file, so it imports only types and wording.
@@ -37,7 +38,7 @@ export const hasLostWrites = (all: readonly LostWritesView[] = []): boolean =>
   all.some(({ kind }) => kind !== 'unknown');
 
 export function stepsForLostWrites(task: string, all: readonly LostWritesView[]): string {
-  const set = all.findLast(({ backup }) => backup !== undefined)?.set;
-  const look = set === undefined ? '' : `task-org volume diff ${set} lists the files; `;
+  const { set, backup } = all.findLast((one) => one.backup !== undefined) ?? {};
+  const look = backup === undefined ? '' : `task-org volume diff ${set} ${shortId(backup)} lists the files; `;
   return `${look}task-org volume branches ${task} --seen ends this report`;
 }

@@ -92,7 +92,7 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the page', () => {
       .waitFor();
     await act('undo point', 'Discard', 'Undo point discarded');
     expect(await history()).toEqual(before);
-    await ok('rm', '--force', '--volumes', '--yes', 'album');
+    await ok('rm', '--force', '--volumes', 'album');
   });
 
   test('says which task lost what in a failover, until the owner has seen it', async () => {

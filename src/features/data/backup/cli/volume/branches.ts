@@ -48,15 +48,15 @@ export function branchCommands(volume: Command): void {
 
   const diff = volume
     .command('diff <task> [branch]')
-    .description('compare a branch (default: the latest lost writes, or else undo point) with the newest backup')
+    .description('compare a branch (default: the latest) with the newest backup')
     .addOption(formatOption('table, or json (one object a line)'));
   diff.addHelpText(
     'after',
     `${examples('task-org volume diff db', 'task-org volume diff db 4x7aqz2ldm3e')}\n\n+ only in the branch, - not in it, ~ different content`,
   );
   clientAction(diff, async (client, task: string, branch: string | undefined, options: { format?: string }) => {
-    const all = (await listBackups(client, task)).items.filter((b) => b.kind === 'branch');
-    const backup = branch ?? (all.find(({ isUndoPoint }) => !isUndoPoint) ?? all[0])?.id;
+    const latest = (await listBackups(client, task)).items.find((b) => b.kind === 'branch')?.id;
+    const backup = branch ?? latest;
     if (backup === undefined)
       throw new TaskOrgError('not_found', `${task} has no branches`, { hint: `task-org backup ls ${task}` });
     const path = `/v1/volumes/${encodeURIComponent(task)}/changes?backup=${encodeURIComponent(backup)}`;
