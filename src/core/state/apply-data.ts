@@ -314,14 +314,6 @@ const without = (set: DataSetRecord, root: string): DataSetRecord =>
 const tooManySets = (): Refusal =>
   refused('limit', `data of ${LIMITS.dataSets} slots is kept already; discard what removed tasks have left first`);
 
-export function backupHolders(change: Change, { set, root, holders }: CommandOf<'backup.holders'>): ApplyResult {
-  const known = change.state.dataSets.get(set);
-  if (known === undefined || find(known, root) === undefined) return noSuch(set, root);
-  const moved = <T extends BackupRecord>(b: T): T => (b.root === root ? { ...b, holders } : b);
-  putDataSet(change, { ...known, backups: known.backups.map(moved), branches: known.branches.map(moved) });
-  return OK;
-}
-
 const noSuch = (set: DataSetId, root: string): ApplyResult => refused('not_found', `${set} has no backup ${root}`);
 
 /** Refuses the removal of a set that holds project files which are in use. */
@@ -444,23 +436,6 @@ function recordImport(change: Change, set: DataSetId, taskId: TaskRecord['id'], 
   const done = addNewest(change, keepOf(task), replaced, imported);
   if (done.ok) addEvent(change, 'backup.chosen', set, `${set} continues from data that an operator imported`);
   return done;
-}
-
-export function backupVerify(change: Change, { set, verified }: CommandOf<'backup.verify'>): ApplyResult {
-  const known = change.state.dataSets.get(set);
-  if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
-  putDataSet(change, { ...known, verified });
-  if (verified.error !== '') addEvent(change, 'backup.spoiled', set, `${set}: trial restore failed: ${verified.error}`);
-  return OK;
-}
-
-export function backupDrill(change: Change, { set, drilled }: CommandOf<'backup.drill'>): ApplyResult {
-  const known = change.state.dataSets.get(set);
-  if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
-  putDataSet(change, { ...known, drilled });
-  const how = drilled.error === '' ? 'passed' : `failed: ${drilled.error}`;
-  addEvent(change, 'backup.drilled', set, `${set}: drill on ${peerName(change.state, drilled.by)} ${how}`);
-  return OK;
 }
 
 const hasEnded = ({ state }: SlotRecord): boolean => state.kind === 'finished' || state.kind === 'failed';

@@ -62,3 +62,12 @@ function dropInstants(change: Change, thinned: DataSetId, removed: readonly Back
     if (backups.some((backup, i) => backup !== set.backups[i])) putDataSet(change, { ...set, backups });
   }
 }
+
+export function backupHolders(change: Change, { set, root, holders }: CommandOf<'backup.holders'>): ApplyResult {
+  const known = change.state.dataSets.get(set);
+  if (known === undefined || backupOf(known, root) === undefined)
+    return refused('not_found', `${set} has no backup ${root}`);
+  const moved = <T extends BackupRecord>(b: T): T => (b.root === root ? { ...b, holders } : b);
+  putDataSet(change, { ...known, backups: known.backups.map(moved), branches: known.branches.map(moved) });
+  return OK;
+}

@@ -12,12 +12,13 @@ import {
   settingSet,
 } from './apply-cluster.ts';
 import { clusterAccount, clusterRecover } from './apply-epoch.ts';
-import { backupChoose, backupCommit, backupDrill, backupDrop, backupHolders, backupVerify } from './apply-data.ts';
+import { backupChoose, backupCommit, backupDrop } from './apply-data.ts';
 import { taskImageVolumes } from './apply-image-volumes.ts';
-import { backupPin, backupThin } from './apply-retention.ts';
+import { backupHolders, backupPin, backupThin } from './apply-retention.ts';
 import { slotIncident } from './apply-incident.ts';
 import { slotAssign, slotClose, slotDrop, slotEnd, slotMove, slotRelease } from './apply-slots.ts';
 import { taskDesire, taskRefuse, taskRemove, taskSubmit, taskUpdate } from './apply-tasks.ts';
+import { backupDrill, backupVerify } from './apply-trials.ts';
 import { forgetVerdicts } from './change.ts';
 import { settledCommit, updateReplacements } from './replacements.ts';
 import { refused } from './results.ts';

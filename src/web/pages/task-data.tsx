@@ -75,8 +75,8 @@ function BackupList({ task }: { task: TaskView }) {
           Replica: (one) => one.slot,
           Kind: (one) => (
             <>
-              <Badge state={describeKind(one)} />{' '}
-              {one.pinned && <Badge state="manual" />} {one.held && <Badge state="held" />} <small>{one.reason}</small>
+              <Badge state={describeKind(one)} /> {one.pinned && <Badge state="manual" />}{' '}
+              {one.held && <Badge state="held" />} <small>{one.reason}</small>
             </>
           ),
           Size: (one) => `${bytes(one.sizeBytes)}, ${count(one.files, 'file')}`,

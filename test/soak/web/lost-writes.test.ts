@@ -75,7 +75,7 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the page', () => {
       await page.getByText(done).waitFor();
     }
     await toBackups();
-    await act(/held|, 4\d files/, 'Restore', 'Backup restored');
+    await act('held', 'Restore', 'Backup restored');
     expect(await inTask('album', 'ls | wc -l')).toBe('40');
     await page.getByRole('link', { name: 'Overview' }).click();
     await page.getByText('No problem found.').waitFor();
