@@ -1,8 +1,15 @@
 import { posix } from 'node:path';
 import { dependentsOf } from '#core/state/groups.ts';
-import { backupsIn, isSeedSet } from '#core/state/trash.ts';
+import { isSeedSet } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { type BackupRecord, type DataSetId, newestBackup, partsOfDataSet, volumesAmong } from '#model/backups.ts';
+import {
+  type BackupRecord,
+  type DataSetId,
+  newestBackup,
+  partsOfDataSet,
+  snapshotsOf,
+  volumesAmong,
+} from '#model/backups.ts';
 import { isBelow } from '#model/data-paths.ts';
 import { isWithin } from '#model/host-access.ts';
 import { HOST_PATH_PART, writtenDataBinds } from '#model/host-path-backups.ts';
@@ -176,7 +183,9 @@ export class NamedVolumes {
       Object.values(projectOf(stack)?.deployed?.volumes ?? {}).some((one) => one.name === name);
     const sets = new Set(all.flatMap(({ stack, set }) => (stack !== undefined && mayHave(stack) ? set : [])));
     const backups = allSlotData(peer)
-      .flatMap((slot) => (sets.has(slot.id) && slot.set ? backupsIn(slot.set).map((backup) => ({ slot, backup })) : []))
+      .flatMap((slot) =>
+        sets.has(slot.id) && slot.set ? snapshotsOf(slot.set).map((backup) => ({ slot, backup })) : [],
+      )
       .sort((a, b) => b.backup.at - a.backup.at);
     const signal = AbortSignal.timeout(SEARCH_MS);
     for (const { slot, backup } of backups) {
