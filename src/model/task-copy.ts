@@ -6,6 +6,8 @@ import { AbsolutePath } from './task-container.ts';
 // What other features need to know about the temporary copies of stacks. See src/features/applications/stack-copies/README.md.
 
 export const COPIES_VERSION = 14;
+/** The records version that has `fault` in the result of a check. */
+export const CHECK_FAULT_VERSION = 15;
 export const MAX_NOTES = 32;
 export const MAX_NOTE_LENGTH = 512;
 
@@ -38,6 +40,11 @@ export const TrialResult = Closed({
   at: Count('epoch ms'),
   reason: Type.String({ maxLength: 1024, description: 'empty if it passed' }),
   service: Type.Optional(Type.String({ maxLength: 63, description: 'the service that failed' })),
+  fault: Type.Optional(
+    Type.Enum(['data', 'command'], {
+      description: "why a check failed, unless in the start: data is missing from the backups, or the owner's command failed",
+    }),
+  ),
   startMs: Type.Optional(Count('from the start of the first container until all services were healthy')),
   backupAt: Type.Optional(Count('epoch ms of the oldest backup that the copy started from')),
   notes: CopyNotes,

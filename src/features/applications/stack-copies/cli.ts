@@ -177,7 +177,7 @@ async function checkNow(client: ApiClient, stack: string, body: object, options:
   if (result === undefined) throw new TaskOrgError('refused', `the check of stack ${stack} was cancelled`);
   for (const text of result.notes) note(escapeLine(`note: ${text}`));
   print(options.format === 'json' ? JSON.stringify(result) : escapeLine(describeCheck(stack, result)));
-  if (result.service !== undefined) note(`Its output: task-org try ${stack} --logs`);
+  if (result.service !== undefined) note(`${result.fault === 'data' ? 'All paths, and how to except one' : 'Its output'}: task-org try ${stack} --logs`);
   process.exitCode = EXIT_CODES[result.outcome];
 }
 

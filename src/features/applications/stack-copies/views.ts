@@ -15,12 +15,14 @@ function checkProblems(state: ClusterState, stack: string): StackCheckView['prob
   const index = results.findLastIndex(({ outcome }) => outcome !== 'not-tried');
   const [judged, notTried] = [results[index], results.slice(index + 1).filter(({ isScheduled }) => isScheduled)];
   const problems: StackCheckView['problems'] = [];
-  if (judged?.outcome === 'failed')
+  if (judged?.outcome === 'failed') {
+    const what = judged.fault ? 'it failed the check of' : `${judged.service ?? 'it'} did not start from`;
     problems.push({
       kind: 'failed',
-      problem: `${judged.service ?? 'it'} did not start from its ${judged.isOffsite ? 'off-site ' : ''}backups: ${judged.reason}`,
+      problem: `${what} its ${judged.isOffsite ? 'off-site ' : ''}backups: ${judged.reason}`,
       next: `task-org try ${stack} --logs`,
     });
+  }
   if (notTried.length >= MAX_NOT_TRIED && checkSchedules.get(state, stack) !== undefined)
     problems.push({
       kind: 'not-tried',

@@ -50,7 +50,7 @@ it('names the service, the reason and the logs of a failure, and lists the copie
   const [problem, next] = ['db did not start from its backups: exit code 1', 'task-org try shop --logs'];
   expect(status.problems).toEqual([{ kind: 'check', name: 'shop', problem, next }]);
   expect(alerts).toMatchObject([
-    { subject: 'shop', message: `stack shop: it did not start from its backups. Next: ${next}` },
+    { subject: 'shop', message: `stack shop: it failed the check of its backups. Next: ${next}` },
   ]);
   expect(lines[1]).toBe(`Copies    ${COPY} of shop, on n2, ends within 1h`);
   const listed = readFileSync('docs/metrics.md', 'utf8').match(/(?<=^\| `)taskorg_stack_check_\w+/gm);

@@ -21,7 +21,7 @@ type Request = { readonly source: string; readonly readOnly: boolean; readonly i
 /** These hold no sockets, devices or symbolic links, so a read-only bind of them reaches nothing else. */
 const PLAIN_FILE_SYSTEMS = ['vfat', 'msdos', 'exfat'];
 
-interface View {
+export interface View {
   readonly dir: string;
   readonly subPath: string;
 }
@@ -39,8 +39,15 @@ export class HostPaths {
     this.#log = log;
   }
 
-  /** `replica` has its links resolved and its shares as binds. `sources` are those of all binds in the copy. */
-  async isolate(replica: DesiredReplica, sources: readonly string[]): Promise<DesiredReplica> {
+  /**
+   * `replica` has its links resolved and its shares as binds. `sources` are those of all binds in the copy. `restored` has,
+   * by their targets, the binds that get a backup in place of the host's files.
+   */
+  async isolate(
+    replica: DesiredReplica,
+    sources: readonly string[],
+    restored: ReadonlyMap<string, View> = new Map(),
+  ): Promise<DesiredReplica> {
     const { spec } = replica;
     if (spec.binds === undefined) return replica;
     const [binds, volumes, sharedVolumes] = [[] as Bind[], [...spec.volumes], new Map(replica.sharedVolumes)];
@@ -50,7 +57,7 @@ export class HostPaths {
       const isShare = spec.shares?.some(({ target }) => target === bind.target) === true;
       const view = isTimeZoneBind({ ...bind, readOnly })
         ? undefined
-        : await this.#viewOf({ source: bind.source, readOnly, isShare }, others);
+        : (restored.get(bind.target) ?? (await this.#viewOf({ source: bind.source, readOnly, isShare }, others)));
       if (view === undefined) {
         binds.push({ source: bind.source, target: bind.target, readOnly: true });
         continue;

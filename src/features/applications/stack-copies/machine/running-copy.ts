@@ -1,5 +1,5 @@
 import { mkdir } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { syncDirectory } from '#adapters/data-dir/data-dir.ts';
 import { partDirectory } from '#adapters/data-dir/data-root.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
@@ -13,7 +13,7 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { removeTree } from '#features/compute/job-files/service.ts';
 import type { CopyPart, StackCopy } from '../model.ts';
 import { type SnapshotMount, unmountBelow } from '../mount/snapshot-mount.ts';
-import { HostPaths } from './host-paths.ts';
+import { HostPaths, type View } from './host-paths.ts';
 import { copyDirectory, dataRootIn, layerIn, tasksIn } from './layout.ts';
 import { canMount, isWorthMounting, type MachineContext, mountPart, restorePart, sourceOf } from './parts.ts';
 import { shortageOf } from './room.ts';
@@ -68,8 +68,24 @@ export class RunningCopy {
       this.#hostPaths.isolate(
         rooted,
         binds.map(({ source }) => source),
+        this.#restoredBinds(taskId),
       ),
     );
+  }
+
+  /** By their targets, the task's binds whose backups are among the copy's parts. */
+  #restoredBinds(taskId: DesiredReplica['taskId']): Map<string, View> {
+    const { tasks, dataSets } = this.#ctx.driver.peer.state();
+    const views = new Map<string, View>();
+    for (const part of this.#copy.parts) {
+      const set = this.#copy.snapshots[part.snapshot]?.set;
+      const hostPath = set && dataSets.get(set)?.hostPath;
+      // The replica's own spec has its links resolved, while a data set has the path as it was written.
+      for (const { source, target } of tasks.get(taskId)?.spec.binds ?? [])
+        if (source === hostPath?.path)
+          views.set(target, { dir: this.#pathOf(part), subPath: hostPath.isFile ? basename(source) : '' });
+    }
+    return views;
   }
 
   fault(): CopyFault | undefined {

@@ -1,8 +1,10 @@
 import { dataLocation } from '#core/state/data-location.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { taskNamed } from '#core/state/task-named.ts';
+import { checkCommandOf } from '#model/check-labels.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { isTimeZoneBind } from '#model/host-access.ts';
+import { HOST_PATH_PART } from '#model/host-path-backups.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
 import { shortList } from '#model/short-list.ts';
@@ -21,14 +23,17 @@ import { openEnv, sealEnv } from '#features/applications/secrets/service.ts';
 import { dataElsewhere, isStopped, servicesOf } from '#features/applications/stack-updates/core.ts';
 import { withEdits } from '#features/data/project-volumes/core.ts';
 import { beginCopy, endCopy } from '../core/commands.ts';
-import { type Isolated, isolate } from '../core/isolate.ts';
+import { GapError } from '../core/gaps.ts';
+import { type Isolated, isolate, nameInCopy } from '../core/isolate.ts';
 import { hasRunOn, memoryOf, rankMachines, whyUnfit } from '../core/machines.ts';
 import { mapParts } from '../core/parts.ts';
 import { COPY_LIMITS, type Purpose, type StackCopy } from '../model.ts';
 import type { CopyRequest } from '../schemas.ts';
-import { type ChosenData, chooseData, ofFormerTasks } from './choose-data.ts';
+import { type Chosen, type ChosenData, chooseData, ofFormerTasks } from './choose-data.ts';
 import { choosePorts } from './choose-ports.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
+import { findGaps } from './find-gaps.ts';
+import { type HostBackup, hostBackupsOf, usableBackups } from './host-backups.ts';
 import { offsiteSpecs } from './offsite-specs.ts';
 import { type Definition, specsAt } from './specs-at.ts';
 
@@ -46,6 +51,8 @@ export interface BegunCopy {
   readonly copy: StackCopy;
   /** By the name of a real task: what its copy has to do without. */
   readonly lacks: Isolated['lacks'];
+  /** By the name of a real task: the command that a check runs in its copy. */
+  readonly commands: ReadonlyMap<string, readonly string[]>;
 }
 
 type Names = { readonly stack: string; readonly copy: string };
@@ -101,26 +108,36 @@ async function planData(
   ctx: CopyContext,
   names: Names,
   chosen: ChosenData,
-  specs: readonly TaskSpec[],
+  { specs, hostBackups }: { specs: readonly TaskSpec[]; hostBackups: readonly HostBackup[] },
   signal: AbortSignal,
 ) {
-  const all = [...chosen.items, ...ofFormerTasks(ctx, chosen, specs)];
+  const all: Chosen[] = [...chosen.items, ...ofFormerTasks(ctx, chosen, specs)];
   const listed = [];
   for (const { snapshot, source } of all)
     listed.push({ set: snapshot.set, parts: await ctx.blobs.paths.call('parts', [source], { path: '' }, signal) });
   const { parts, missing, notes } = mapParts(names, specs, listed);
+  for (const one of usableBackups(hostBackups)) {
+    const task = nameInCopy(names, one.spec.name);
+    parts.push({ snapshot: all.length, from: HOST_PATH_PART, task, to: `volume/${one.set}` });
+    all.push(one.chosen);
+  }
   if (all.length > COPY_LIMITS.snapshots || parts.length > COPY_LIMITS.parts)
     throw new TaskOrgError(
       'too_large',
       `a copy has at most ${COPY_LIMITS.snapshots} data sets and ${COPY_LIMITS.parts} volumes`,
     );
-  return { snapshots: all.map(({ snapshot }) => snapshot), parts, missing, notes };
+  function backupOf(holder: string, part: string): Chosen | undefined {
+    const found = parts.find(({ task, from }) => task === nameInCopy(names, holder) && from === part);
+    return found && all[found.snapshot];
+  }
+  return { snapshots: all.map(({ snapshot }) => snapshot), parts, missing, notes, backupOf };
 }
 
 /** Only the copy's machine can measure them. */
-function describeHostFiles({ specs }: Isolated): string[] {
+function describeHostFiles({ specs }: Isolated, hostBackups: readonly HostBackup[]): string[] {
+  const restored = usableBackups(hostBackups).map(({ path }) => path);
   const paths = specs.flatMap(({ binds = [], shares = [] }) => [
-    ...binds.filter((bind) => !isTimeZoneBind(bind)).map(({ source }) => source),
+    ...binds.filter((bind) => !isTimeZoneBind(bind) && !restored.includes(bind.source)).map(({ source }) => source),
     ...shares.map(({ target }) => target),
   ]);
   if (paths.length === 0) return [];
@@ -206,7 +223,7 @@ function newName(api: ApiContext, stack: string): string {
   return stacks.get(api.driver.peer.state(), name) === undefined ? name : newName(api, stack);
 }
 
-/** Returns once the copy is in the records. If this throws, nothing is left of it. */
+/** Returns once the copy is in the records. If this throws, nothing is left of it. A check throws a GapError if data is in no backup. */
 export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSignal): Promise<BegunCopy> {
   const { api } = ctx;
   const { stack, purpose, lifetimeMs } = order;
@@ -226,10 +243,15 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   const wanted = isolateOn(api, names, specs, api.self).specs.map(({ copyOf }) => copyOf?.task);
   if (wanted.length === 0) throw new TaskOrgError('refused', `no service of stack ${stack} can run in isolation`);
   const included = specs.filter(({ name }) => wanted.includes(name));
-  const { missing, notes, ...data } = await planData(ctx, names, chosen, included, signal);
-  const unsaved = missing.filter(
-    (name) => purpose === 'check' || (purpose === 'update' && taskNamed(api.driver.peer.state(), name)?.spec.backup),
-  );
+  const isOffsite = order.offsite !== undefined;
+  const isNewest = (isOffsite ? order.atMs : chosen.atMs) === undefined;
+  const hostBackups =
+    purpose === 'check' ? await hostBackupsOf(ctx, included, { ...order, atMs: isOffsite ? chosen.atMs : (order.atMs ?? chosen.atMs) }, signal) : [];
+  const used = { specs: included, hostBackups };
+  const { missing, notes, backupOf, ...data } = await planData(ctx, names, chosen, used, signal);
+  const gaps = purpose === 'check' ? await findGaps(ctx, { ...used, isNewest, isOffsite, backupOf }, signal) : [];
+  if (gaps.length > 0) throw new GapError(gaps);
+  const unsaved = missing.filter((name) => purpose === 'update' && taskNamed(api.driver.peer.state(), name)?.spec.backup);
   if (unsaved.length > 0 || (purpose === 'check' && data.parts.length === 0))
     throw new TaskOrgError('not_found', `${unsaved.join(', ') || `stack ${stack}`} has no backup`, {
       hint: `task-org backup now --stack ${stack}`,
@@ -250,7 +272,7 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
       chosen.notes,
       definition.notes,
       describeDifferences(api, specs, isolated, views),
-      describeHostFiles(isolated),
+      describeHostFiles(isolated, hostBackups),
       notes,
     ]
       .flat()
@@ -259,5 +281,9 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   };
   signal.throwIfAborted();
   await record(api, copy, isolated.specs, definition);
-  return { copy, lacks: isolated.lacks };
+  const commands = included.flatMap((spec) => {
+    const command = checkCommandOf(((isNewest && taskNamed(state, spec.name)?.spec) || spec).labels);
+    return command === undefined ? [] : [[spec.name, command] as const];
+  });
+  return { copy, lacks: isolated.lacks, commands: new Map(commands) };
 }

@@ -1,8 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { dataSetOf } from '#model/backups.ts';
+import { CHECK_LABEL } from '#model/check-labels.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
-import type { TrialResult } from '#model/task-copy.ts';
+import { CHECK_FAULT_VERSION, MAX_NOTES, type TrialResult } from '#model/task-copy.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf, retrying } from '#services/api/context.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
@@ -12,9 +14,11 @@ import type { TryUpdate } from '#features/applications/stack-updates/service.ts'
 import { SETTLED_MS, withEdits } from '#features/data/project-volumes/core.ts';
 import { keepFailureLog } from '../core/checks.ts';
 import { endCopy } from '../core/commands.ts';
+import { GapError } from '../core/gaps.ts';
 import { describeFinding, describeProgress, type Finding, findingsOf, isFinal, serviceOf } from '../core/judge.ts';
-import { type CheckRequest, type StackCopy, stackCopies } from '../model.ts';
-import { begin, type CopyOrder } from './begin.ts';
+import { type CheckRequest, COPY_LIMITS, stackCopies } from '../model.ts';
+import { type BegunCopy, begin, type CopyOrder } from './begin.ts';
+import { type CommandFailure, runCheckCommand } from './check-commands.ts';
 import type { CopyContext } from './context.ts';
 import { outputOf } from './output.ts';
 
@@ -38,6 +42,8 @@ interface Run {
   readonly result: TrialResult;
   /** Of a failure: the service's finding, what its copy lacked, and the output of all services. */
   readonly failure?: { readonly finding: Finding; readonly lacks: readonly string[]; readonly output: string };
+  /** Of a check that has failed for a gap or a command, for which the isolation is no excuse. */
+  readonly output?: string;
 }
 
 const cut = (text: string): string => text.slice(0, 1024).toWellFormed();
@@ -79,17 +85,43 @@ async function watch(api: ApiContext, name: string, trial: Trial): Promise<numbe
   }
 }
 
+/** Earlier releases do not know the field. */
+const faultField = ({ driver }: ApiContext, fault: NonNullable<TrialResult['fault']>): Pick<TrialResult, 'fault'> =>
+  clusterSupports(driver.peer.state(), CHECK_FAULT_VERSION) ? { fault } : {};
+
+/** Stops at the first command that fails. `passed` gets a note for each of the others. */
+async function runCommands(
+  api: ApiContext,
+  { copy, commands }: BegunCopy,
+  { waitTimeoutMs: timeoutMs, signal }: Trial,
+  passed: string[],
+): Promise<CommandFailure | undefined> {
+  for (const task of stackTasks(api.driver.peer.state(), copy.name)) {
+    const command = commands.get(task.spec.copyOf?.task ?? '');
+    if (command === undefined || task.spec.volumesOnly) continue;
+    const failure = await runCheckCommand(api, task, { command, timeoutMs }, signal);
+    if (failure !== undefined) return failure;
+    passed.push(`${serviceOf(task.spec)} passed the command of its label ${CHECK_LABEL}`);
+  }
+  return undefined;
+}
+
 async function judge(
   ctx: CopyContext,
-  copy: StackCopy,
+  begun: BegunCopy,
   trial: Trial,
-): Promise<Pick<Run, 'result'> & { finding?: Finding }> {
+): Promise<Omit<Run, 'failure'> & { finding?: Finding }> {
+  const { copy } = begun;
   const { api, machine } = ctx;
   const { name, node, notes, snapshots } = copy;
   const seen = await watch(api, name, trial);
+  const passed: string[] = [];
+  const isHealthyCheck = typeof seen === 'number' && copy.purpose === 'check';
+  const failed = isHealthyCheck ? await runCommands(api, begun, trial, passed) : undefined;
   const backupAt = snapshots.length > 0 && { backupAt: Math.min(...snapshots.map(({ at }) => at)) };
-  const common = { at: api.clock.wall(), notes, ...backupAt };
-  if (seen === undefined) {
+  const common = { at: api.clock.wall(), notes: [...passed, ...notes].slice(0, MAX_NOTES), ...backupAt };
+  // The end of a copy kills its command.
+  if (seen === undefined || (failed && stackCopies.get(api.driver.peer.state(), name) === undefined)) {
     const ended = api.driver.peer.state().events.findLast(({ subject }) => subject === name);
     return { result: { ...notTried(api, ended?.message ?? 'its copy has ended', true), notes } };
   }
@@ -97,6 +129,10 @@ async function judge(
   if (fault?.isDamaged && copy.purpose === 'check')
     return { result: { ...common, outcome: 'failed', reason: cut(fault.reason) } };
   if (fault !== undefined) return { result: { ...notTried(api, fault.reason, !fault.isDamaged), notes } };
+  if (failed !== undefined) {
+    const { output, ...blame } = failed;
+    return { result: { ...common, outcome: 'failed', ...blame, ...faultField(api, 'command') }, output };
+  }
   if (typeof seen === 'number') return { result: { ...common, outcome: 'passed', reason: '', startMs: seen } };
   // A container that the engine refuses may be the fault of its image. One that never got that far says nothing.
   if (seen.phase === 'unprepared' || (!seen.hasRun && seen.phase !== 'blocked'))
@@ -111,18 +147,25 @@ async function run(ctx: CopyContext, trial: Trial): Promise<Run> {
   const { order, signal } = trial;
   let name: string | undefined;
   try {
-    const { copy, lacks } = await begin(
+    const begun = await begin(
       ctx,
       { ...order, lifetimeMs: trial.waitTimeoutMs + MAX_PREPARATION_MS },
       signal,
     );
+    const { copy, lacks } = begun;
     name = copy.name;
-    const { result, finding } = await judge(ctx, copy, trial);
-    if (finding === undefined) return { result };
+    const { finding, ...judged } = await judge(ctx, begun, trial);
+    if (finding === undefined) return judged;
+    const { result } = judged;
     const output = await outputOf(api, name, finding.task, signal);
     return { result, failure: { finding, output, lacks: lacks.get(finding.task.spec.copyOf?.task ?? '') ?? [] } };
   } catch (error) {
     signal.throwIfAborted();
+    if (error instanceof GapError) {
+      const blame = { reason: cut(error.message), service: error.service, ...faultField(api, 'data') };
+      const output = error.output.slice(0, COPY_LIMITS.logLength).toWellFormed();
+      return { result: { outcome: 'failed', at: api.clock.wall(), notes: [], ...blame }, output };
+    }
     const { message, hint, retryable } = toTaskOrgError(error);
     return { result: notTried(api, [message, hint].filter(Boolean).join('; '), retryable) };
   } finally {
@@ -151,10 +194,11 @@ export async function check(
   signal: AbortSignal,
 ): Promise<TrialResult> {
   const order = { ...choice, stack, purpose: 'check' } as const;
-  const { result, failure } = await run(ctx, { order, waitTimeoutMs, isJudged: () => true, signal });
+  const ran = await run(ctx, { order, waitTimeoutMs, isJudged: () => true, signal });
+  const { result, failure, output = failure?.output } = ran;
+  if (output !== undefined) await keepOutput(ctx.api, order, output);
   if (failure === undefined) return result;
-  const { finding, lacks, output } = failure;
-  await keepOutput(ctx.api, order, output);
+  const { finding, lacks } = failure;
   if (lacks.length > 0)
     return excused(result, `${result.reason}, but a copy of it has to do without ${lacks.join(', ')}`);
   return finding.hasRun ? result : excused(result, result.reason);
