@@ -19,8 +19,7 @@ export async function resolveServiceNames(command: Command, positions: readonly 
   const client = new ApiClient(resolveTarget(command.optsWithGlobals()));
   const family = command.parent?.parent ? command.parent.name() : command.name();
   // The name of one service must not delete or replace the data of its whole group.
-  const isAboutData =
-    ['backup', 'volume', 'drill'].includes(family) && !['mount', 'rm', 'import'].includes(command.name());
+  const isAboutData = ['backup', 'volume'].includes(family) && !['mount', 'rm', 'import'].includes(command.name());
   const isUnknown = (route: string): Promise<boolean> =>
     client.get(route).then(
       () => false,

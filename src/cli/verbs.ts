@@ -5,6 +5,7 @@ import type { ApiClient } from '#client/api-client.ts';
 export type Verb = readonly [name: string, summary: string, load: () => Promise<(program: Command) => void>];
 
 const loadRestores = async () => (await import('#features/restores.ts')).featureRestores;
+const loadVerify = () => import('#features/data/verify/cli.ts');
 const loadMoves = async () => (await import('#features/applications/adopt/cli.ts')).moveCommands;
 const loadUpAndDown = async () => (await import('./commands/up-down.ts')).upAndDownCommands;
 async function loadCompose() {
@@ -136,7 +137,12 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => {
         const backupCommands = await (await import('#features/data/backup/cli.ts')).loadBackupCommands();
         const exportCommands = await (await import('#features/data/export/cli.ts')).loadExportCommands();
-        return (program) => exportCommands(backupCommands(program));
+        const { verifyAlias } = await loadVerify();
+        return (program) => {
+          const backup = backupCommands(program);
+          exportCommands(backup);
+          verifyAlias(backup, 'backup');
+        };
       },
     ],
     [
@@ -144,7 +150,8 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'manage off-site backups',
       async () => {
         const { offsiteCommands } = await import('#features/data/offsite/cli.ts');
-        return (program) => offsiteCommands(program, loadRestores);
+        const { verifyAlias } = await loadVerify();
+        return (program) => verifyAlias(offsiteCommands(program, loadRestores), 'offsite');
       },
     ],
     [
@@ -153,9 +160,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => {
         const volumeCommands = await (await import('#features/data/backup/cli.ts')).loadVolumeCommands();
         const { importDockerCommand } = await import('#features/data/project-volumes/cli.ts');
-        const { convertCommand, VOLUME_LIST_HOOK, verifyCommand } = await import('#features/data/replication/cli.ts');
+        const { convertCommand, VOLUME_LIST_HOOK } = await import('#features/data/replication/cli.ts');
         const { liveFolderCommands } = await import('#features/data/live-folders/cli.ts');
         const { fileCommands } = await import('#features/data/backup-files/cli.ts');
+        const { verifyAlias } = await loadVerify();
+        const verifyCommand = (volume: Command): void => verifyAlias(volume, 'copies');
         const others = [fileCommands, importDockerCommand, convertCommand, verifyCommand, liveFolderCommands];
         return (program) => volumeCommands(program, VOLUME_LIST_HOOK, ...others);
       },
@@ -167,13 +176,13 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
     [
       'try',
-      'run a stack on a copy of its data',
+      'run a stack on a copy of its data, or check its backups',
       async () => (await import('#features/applications/stack-copies/cli.ts')).tryCommand,
     ],
     [
-      'drill',
-      'test a failover from the newest backup',
-      async () => (await import('#features/data/backup/cli.ts')).loadDrillCommand(),
+      'verify',
+      'find damage in backups, replicated copies and snapshots',
+      async () => (await loadVerify()).verifyCommand,
     ],
     [
       'image',

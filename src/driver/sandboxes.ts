@@ -102,7 +102,7 @@ export function createSandboxes(deps: {
     use: async (kind, work) => {
       await clearing;
       if (inUse !== undefined || isClosed)
-        throw new TaskOrgError('busy', 'another drill is under way on that machine', {
+        throw new TaskOrgError('busy', 'the check of another task is under way on that machine', {
           retryable: true,
           hint: 'wait for it, or choose another machine with --on',
         });

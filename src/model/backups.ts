@@ -115,7 +115,7 @@ export interface BranchRecord extends BackupRecord {
 /** The result of a trial restore, which restores a backup and compares every file with the snapshot. */
 export type VerifiedRestore = TypeOf<typeof VerifiedSchema>;
 
-/** The result of `task-org drill`, which starts a temporary replica on another machine from the newest backup. */
+/** The result of a drill (`task-org try TASK --check`), which starts a temporary replica on another machine from the newest backup. */
 export type Drill = TypeOf<typeof DrillSchema>;
 
 export type HostPathRecord = TypeOf<typeof HostPathSchema>;

@@ -42,7 +42,8 @@ export const TrialResult = Closed({
   service: Type.Optional(Type.String({ maxLength: 63, description: 'the service that failed' })),
   fault: Type.Optional(
     Type.Enum(['data', 'command'], {
-      description: "why a check failed, unless in the start: data is missing from the backups, or the owner's command failed",
+      description:
+        "why a check failed, unless in the start: data is missing from the backups, or the owner's command failed",
     }),
   ),
   startMs: Type.Optional(Count('from the start of the first container until all services were healthy')),

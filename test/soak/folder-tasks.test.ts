@@ -82,7 +82,7 @@ describe.skipIf(lacks('lab', 'volumes'))('a volume that other tasks mount', { ti
     await taskOrg('backup now torrent');
     await taskOrg('backup now tv');
     await taskOrg('backup now sorter');
-    await taskOrg('drill sorter');
+    await taskOrg('try sorter --check');
     await inside('torrent', 'echo two >/downloads/two; rm /config/own');
     await taskOrg('restore torrent --at now --yes');
     expect(await inside('torrent', 'cat /config/own /downloads/two | xargs')).toBe('own two');

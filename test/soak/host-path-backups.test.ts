@@ -164,7 +164,7 @@ describe.skipIf(lacks('soak', 'lab'))('backups of host paths', { timeout: TEST_M
     expect(backup?.holders).toEqual(['node1', 'node2']);
     await shell(3, `echo later >${ROOT}/fits/b`);
     await succeed(1, ['backup', 'now', 'large-fits']);
-    expect(await taskOrg(1, ['backup', 'verify', backup?.set ?? ''])).toContain('ok (restore only)');
+    expect(await taskOrg(1, ['verify', backup?.set ?? ''])).toMatch(/ ok .*restore only/);
     await succeed(2, ['volume', 'cp', 'large-fits:/data', '/var/lib/fits']);
     expect(await shell(2, 'cd /var/lib/fits; md5sum a b; rm a')).toBe(await shell(3, `cd ${ROOT}/fits; md5sum a b`));
     await expect.poll(() => taskOrg(1, ['status']), POLL).toMatch(/huge on node3 is in no backup: no machine has room/);

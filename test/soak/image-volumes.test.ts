@@ -129,7 +129,7 @@ describe.skipIf(lacks('release', 'lab'))("an image's VOLUME", { timeout: TEST_MS
       await run('db', '-v', 'conf:/conf', image);
     }
     expect(await inside('db', 'ls /data')).toBe('rows');
-    await taskOrg('drill', 'db');
+    await taskOrg('try', 'db', '--check');
   });
 
   it('is empty in a new task after rm --volumes, and run warns of it', async () => {

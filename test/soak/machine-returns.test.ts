@@ -134,6 +134,6 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a machine that returns', { tim
     expect(sentBy(second) + sentBy(spare) + sentBy(first) - before).toBeLessThan(LITTLE_BYTES);
     const lines = (text: string): string[] => text.split('\n').toSorted();
     expect(lines(await inLibrary(first, 'sha256sum *'))).toEqual(lines(checksums));
-    expect(await cli('backup', 'verify', 'library')).toMatch(/ ok: /);
+    expect(await cli('backup', 'verify', 'library')).toMatch(/ backup +ok /);
   });
 });

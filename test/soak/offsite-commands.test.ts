@@ -78,7 +78,10 @@ describe('task-org offsite', { timeout: 180_000 }, () => {
     expect(await succeeds('verify', '--all')).toContain('no damage found');
     const packs = path('targets/disk/packs');
     for (const name of readdirSync(packs)) rmSync(join(packs, name), { recursive: true });
-    expect(await offsite('verify')).toMatchObject(fails(1, 'not every snapshot can be restored'));
+    expect(await offsite('verify')).toMatchObject({
+      code: 1,
+      stdout: expect.stringContaining('not every snapshot can be restored'),
+    });
     await succeeds('rm', 'disk');
     expect((await snapshots(path('targets/disk'))).length).toBeGreaterThan(0);
   });

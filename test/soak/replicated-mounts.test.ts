@@ -94,11 +94,11 @@ describe.skipIf(lacks('lab', 'volumes'))('Docker volumes in a replicated volume'
     expect(await inside('solo', 'grep -cE "^/dev/loop[0-9]+ /(seed|own) ext4" /proc/mounts')).toBe('2');
   });
 
-  it('copies files out and in, and passes a drill', async () => {
+  it('copies files out and in, and passes a check', async () => {
     await taskOrg('backup now solo');
     await taskOrg('volume cp solo:/own/file copied');
     expect(await shell(entry, 'cat copied')).toBe('image\nsolo\n');
-    await taskOrg('drill solo');
+    await taskOrg('try solo --check');
     await inside('solo', 'echo late >/seed/late');
     await taskOrg('stop solo');
     await taskOrg('volume cp copied solo:/seed/');

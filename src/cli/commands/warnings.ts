@@ -37,7 +37,7 @@ export function warnOfBackups(tasks: readonly TaskView[]): void {
   const warnings = tasks.flatMap(({ name, data }) => [
     ...(data?.error ? [`backup of ${name}: ${data.error}`] : []),
     ...(data?.comparedError
-      ? [`the backup of ${name} differs from its volume: ${data.comparedError}; see task-org backup verify ${name}`]
+      ? [`the backup of ${name} differs from its volume: ${data.comparedError}; see task-org verify ${name}`]
       : []),
     ...(data?.held ?? []).map((held) => describeHold(name, held)),
   ]);

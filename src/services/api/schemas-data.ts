@@ -120,11 +120,12 @@ export const TaskDataView = Type.Object({
       { description: 'backups that the policy would keep, but that were removed for lack of space' },
     ),
   ),
-  drilledAt: Nullable(Type.Number({ description: 'epoch ms of the last drill' })),
+  drilledAt: Nullable(Type.Number({ description: 'epoch ms of the last try TASK --check' })),
   drilledError: Type.String({ description: 'empty: it passed' }),
   recoveryMs: Nullable(
     Type.Number({
-      description: 'expected from the death of its machine to its start elsewhere; after a drill, until it is healthy',
+      description:
+        'expected from the death of its machine to its start elsewhere; after try TASK --check, until it is healthy',
     }),
   ),
   branches: Type.Number({ description: 'undo points and lost writes' }),

@@ -105,7 +105,8 @@ function Checks({ stack, items, passed, pending, schedule }: ChecksView) {
     <>
       {decided?.outcome === 'failed' && (
         <Notice tone="bad">
-          {decided.fault ? 'It failed the check of' : 'It did not start from'} its backups {ago(decided.at)}: {decided.reason}
+          {decided.fault ? 'It failed the check of' : 'It did not start from'} its backups {ago(decided.at)}:{' '}
+          {decided.reason}
         </Notice>
       )}
       {last?.outcome === 'not-tried' && (

@@ -62,7 +62,7 @@ function BackupList({ task }: { task: TaskView }) {
           'Off-site copy': task.offsite && <OffsiteCopy copy={task.offsite} />,
           'Last test restore': data && (data.verifiedError || ago(data.verifiedAt)),
           'Last comparison with the volume': data && (data.comparedError ?? ago(data.comparedAt ?? null)),
-          'Last drill': data && (data.drilledError || ago(data.drilledAt)),
+          'Last started from its backup': data && (data.drilledError || ago(data.drilledAt)),
         }}
       />
       <LoadedTable

@@ -60,7 +60,7 @@ export function wrongInputTests({ cluster, cli, ok }: TestCluster): void {
         'rm',
         'top',
         'migrate',
-        'drill',
+        'verify',
         'node drain',
         'cluster status',
         'cluster restore',

@@ -63,13 +63,13 @@ async function agree(bed: Bed, what: readonly string[]): Promise<void> {
   await ok(...write('late'));
 
   const { handle, generation } = (await task('notes')).slots[0] ?? {};
-  const drill = await json<DrillView>('drill', 'notes');
+  const drill = await json<DrillView>('try', 'notes', '--check');
   expect(drill).toMatchObject({ set: 'notes.0', ok: true, error: '' });
   // Nothing of it came near the task.
   expect((await task('notes')).slots).toMatchObject([{ node, handle, generation, state: 'running', restarts: 0 }]);
   expect(await ok(...read)).toBe('late\n');
   const [volume] = JSON.parse(await ok('volume', 'inspect', 'notes')) as [VolumeDetail];
-  expect(volume.drill).toEqual(drill);
+  expect({ ...volume.drill, outcome: 'passed', reason: '' }).toEqual(drill);
 
   const foretold = (await json<WhatIfView>('what-if', node)).items.find((l) => l.task === 'notes') as LossView;
   expect(foretold).toMatchObject({ runsOn: drill.node, data: 'held' });
@@ -100,10 +100,12 @@ describe('a drill', { timeout: 240_000 }, () => {
     await ok('run', '--runtime', 'process', '--name', 'fussy', '-v', 'd:/d', '--wait', '--', 'sh', '-c', script);
     await ok('backup', 'now', 'fussy');
     const { node } = await task('fussy');
-    const failed = await bed.cli(1, ['drill', 'fussy']);
-    expect(failed).toMatchObject({ code: 1, stderr: expect.stringContaining('1 of 1 would not have come back') });
-    expect(failed.stdout).toMatch(/fussy\.0 +FAILED +node\d .* it ended with exit code 3; its last output: no licence/);
-    expect(await bed.cli(1, ['drill', 'fussy', '--on', node])).toMatchObject({ code: 1, stdout: '' });
+    const failed = await bed.cli(1, ['try', 'fussy', '--check']);
+    expect(failed.code).toBe(1);
+    expect(failed.stdout).toMatch(
+      /fussy\.0 failed .* on node\d: it ended with exit code 3; its last output: no licence/,
+    );
+    expect(await bed.cli(1, ['try', 'fussy', '--check', '--on', node])).toMatchObject({ code: 3, stdout: '' });
     await ok('rm', '-f', '--volumes', 'fussy');
   });
 
@@ -114,10 +116,10 @@ describe('a drill', { timeout: 240_000 }, () => {
     const { ok, task } = wordsAt(1, bed);
     await until('it runs', WAIT_MS, async () => (await task('shop-app')).state === 'running');
     await ok('backup', 'now', 'shop-app');
-    for (const what of [['shop-app.0'], ['--stack', 'shop']]) {
-      const failed = await bed.cli(1, ['drill', ...what]);
-      expect(failed).toMatchObject({ code: 1, stderr: expect.stringContaining('task-org try shop --check') });
-    }
+    const failed = await bed.cli(1, ['try', 'shop-app.0', '--check']);
+    expect(failed).toMatchObject({ code: 1, stderr: expect.stringContaining('task-org try shop --check') });
+    const whole = await bed.cli(1, ['try', 'shop', '--check']);
+    expect(whole).toMatchObject({ code: 3, stdout: expect.stringContaining('task-org try TASK --check') });
     await ok('rm', '-f', '--volumes', 'shop-app');
   });
 
@@ -127,13 +129,13 @@ describe('a drill', { timeout: 240_000 }, () => {
     const sleeps = ['--', 'sleep', '100000'];
     await ok(...['run', '--runtime', 'process', '--name', 'never', '-v', 'd:/d', ...never, '--wait', ...sleeps]);
     await ok('backup', 'now', 'never');
-    const trying = bed.cli(1, ['drill', 'never']);
+    const trying = bed.cli(1, ['try', 'never', '--check']);
     const replicas = (node: number): string => join(cluster.dataDir(node), 'sandbox', 'process', 'copies');
     const on = await until('the replica is there', WAIT_MS, () =>
       [1, 2, 3, 4].find((n) => existsSync(replicas(n)) && readdirSync(replicas(n)).length > 0),
     );
     cluster.killAgent(on);
-    if (on !== 1) expect(await trying).toMatchObject({ code: 1 });
+    if (on !== 1) expect(await trying).toMatchObject({ code: 3 });
     await until(
       'the next agent has removed it',
       WAIT_MS,

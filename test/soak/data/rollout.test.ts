@@ -61,14 +61,14 @@ describe('updates', { timeout: 180_000 }, () => {
     expect(await ok('history', 'db')).toMatch(/\n4 .* failed .*code 1.*\n5 .* completed .*rollback to 3/);
   });
 
-  it('what-if, drill, export and migrate take a stack; rebalance spreads it again', async () => {
+  it('what-if, export and migrate take a stack; rebalance spreads it again', async () => {
     await cluster.call(1, 'POST', '/v1/tasks', { name: 'web', stack: 'shop', command: 'sleep 9999' });
     await cluster.call(1, 'POST', '/v1/tasks', { name: 'other', command: 'sleep 9999' });
     expect(await ok('scale', 'web=2')).toBe('web scaled to 2\n');
     await cluster.untilRunning(1, 'web');
     expect((await ok('what-if', '--stack', 'shop')).match(/^\w+\.\d/gm)?.sort()).toEqual(['db.0', 'web.0', 'web.1']);
     // Whether it passes depends on this user's right to create a network namespace.
-    expect((await cluster.cli(1, ['drill', '--stack', 'shop'])).stdout).toContain('db.0');
+    expect((await cluster.cli(1, ['try', 'db', '--check'])).stdout).toContain('db.0');
     expect(await ok('backup', 'export', '--stack', 'shop', '--to', join(cluster.dir, 'export'))).toMatch(/^2 tasks/);
     await ok('migrate', '--stack', 'shop', '--to', 'node1');
     expect((await cluster.tasks(1)).filter(({ stack }) => stack).map(({ node }) => node)).toEqual(['node1', 'node1']);

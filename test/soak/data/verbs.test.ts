@@ -149,7 +149,7 @@ describe('the data of a task', { timeout: 180_000 }, () => {
 
   it('is restored on trial, and everybody sees how that went', async () => {
     expect(await ok('backup', 'verify', 'notes')).toMatch(
-      /^notes\.0 ok.*: .* restored on node\d in .* as it was saved\n {2}compared with the live volume on node\d: /,
+      /^notes\.0 +backup +ok .* restored on node\d; \d+ entries compared on node\d, 0 differ/m,
     );
     const [volume] = await rows<VolumeView>('volume', 'ls');
     expect(volume).toMatchObject({ id: 'notes.0', verifiedAt: expect.any(Number), verifiedError: '' });

@@ -15,6 +15,7 @@ import { readPointInTime } from '#terminal/point-in-time.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
+import { checkTask, setsOfTask } from './check-task.ts';
 import { COPY_DEFAULTS, COPY_LIMITS, type DataChoice } from './model.ts';
 import type { ChecksView, CopyRequest, CopyView, FailureLogView } from './schemas.ts';
 import { describeCheck } from './core/text.ts';
@@ -141,11 +142,18 @@ async function check(client: ApiClient, stack: string, options: Options): Promis
   const path = stackPath(stack, 'checks');
   const body = { ...(await choiceOf(options)), waitTimeoutMs: options.waitTimeout && options.waitTimeout * 1000 };
   const times = scheduleOf(options);
+  const sets = await setsOfTask(client, stack).catch(() => []);
+  const { check: _check, on: _on, format: _format, ...others } = options;
+  if (sets.length > 0 && Object.keys(others).length > 0)
+    throw new TaskOrgError('invalid_input', `${stack} is a task, whose check takes only --on and --format`);
   if (times === 'off') return printChecks(await client.json<ChecksView>('DELETE', `${path}/schedule`), options);
   if (times !== undefined)
     return printChecks(await client.json<ChecksView>('PUT', `${path}/schedule`, { ...body, ...times }), options);
   // A script must not take an error for a failure of the backups.
-  await checkNow(client, stack, body, options).catch((error: unknown) => {
+  const alone = async (): Promise<void> => {
+    process.exitCode = EXIT_CODES[(await checkTask(client, sets, options)) ? 'passed' : 'failed'];
+  };
+  await (sets.length > 0 ? alone() : checkNow(client, stack, body, options)).catch((error: unknown) => {
     printError(error);
     process.exitCode = EXIT_CODES['not-tried'];
   });
@@ -177,7 +185,10 @@ async function checkNow(client: ApiClient, stack: string, body: object, options:
   if (result === undefined) throw new TaskOrgError('refused', `the check of stack ${stack} was cancelled`);
   for (const text of result.notes) note(escapeLine(`note: ${text}`));
   print(options.format === 'json' ? JSON.stringify(result) : escapeLine(describeCheck(stack, result)));
-  if (result.service !== undefined) note(`${result.fault === 'data' ? 'All paths, and how to except one' : 'Its output'}: task-org try ${stack} --logs`);
+  if (result.service !== undefined)
+    note(
+      `${result.fault === 'data' ? 'All paths, and how to except one' : 'Its output'}: task-org try ${stack} --logs`,
+    );
   process.exitCode = EXIT_CODES[result.outcome];
 }
 
@@ -287,7 +298,7 @@ export function tryCommand(program: Command): void {
       wholeSeconds(1, MAX_UPDATE_MS / 1000),
     )
     .option('-d, --detach', 'do not wait')
-    .option('--check', 'wait until it is healthy, record the outcome, and remove it')
+    .option('--check', 'prove the backups of a stack, or of one task: start it from them, and remove it again')
     .addOption(
       option(
         '--schedule <cron>',
@@ -308,11 +319,14 @@ export function tryCommand(program: Command): void {
       'after',
       `
 The services of a copy reach each other and nothing else, and the real stack goes on.
---check exits with 0 if it passed, 1 if it failed, and 3 if it could not be tried.
+--check fails if a service does not become healthy, if data that it uses is in no backup,
+or if the command in its label task-org.check fails. It exits with 0 if it passed,
+1 if it failed, and 3 if it could not be tried.
 ${examples(
   'task-org try shop --at yesterday',
   'task-org try shop --check',
   "task-org try shop --check --schedule '0 3 * * 0'",
+  'task-org try db --check    # one task, alone',
   'task-org try --rm shop',
 )}`,
     );

@@ -101,3 +101,12 @@ export type ChecksView = Static<typeof ChecksView>;
 
 /** An item of `GET /stacks/:name/checks/logs`, oldest first. */
 export type FailureLogView = Static<typeof FailureLog>;
+
+/** An item of `POST /tasks/:task/backup-gaps`. */
+export const Gap = Type.Object({
+  service: Type.String(),
+  path: Type.String({ description: 'as the service sees it' }),
+  problem: Type.String({ description: 'continues a sentence that begins with the path' }),
+  next: Type.String(),
+});
+export type Gap = Static<typeof Gap>;

@@ -5,10 +5,10 @@ import { addCommand } from './cli/add.ts';
 import { inspectCommand, lsCommand } from './cli/ls.ts';
 import { keyCommand, rmCommand, updateCommand } from './cli/manage.ts';
 import { cpCommand, restoreCommand } from './cli/restore.ts';
-import { forgetCommand, nowCommand, pruneCommand, verifyCommand } from './cli/runs.ts';
+import { forgetCommand, nowCommand, pruneCommand } from './cli/runs.ts';
 import { snapshotsCommand } from './cli/snapshots.ts';
 
-export function offsiteCommands(program: Command, loadRestores: () => Promise<FeatureRestores>): void {
+export function offsiteCommands(program: Command, loadRestores: () => Promise<FeatureRestores>): Command {
   const offsite = program.command('offsite').description('manage off-site backups').addHelpText('after', SEE_RESTORE);
   addCommand(offsite);
   lsCommand(offsite);
@@ -20,12 +20,13 @@ export function offsiteCommands(program: Command, loadRestores: () => Promise<Fe
   snapshotsCommand(offsite);
   restoreCommand(offsite, loadRestores);
   cpCommand(offsite);
-  verifyCommand(offsite);
   pruneCommand(offsite);
   forgetCommand(offsite);
+  return offsite;
 }
 
 export { withSource } from './cli/restore.ts';
+export { run as runOnTarget } from './cli/runs.ts';
 export { showSnapshots } from './cli/snapshots.ts';
 export { chooseTarget, listTargets } from './cli/targets.ts';
 

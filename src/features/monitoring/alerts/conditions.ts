@@ -152,7 +152,8 @@ export const tieBreakerAlerts = (view: TieBreakerView | undefined): Alert[] =>
 /** An open alert of a failure stays while checks cannot be tried, even after the failure has left the stack's history. */
 export const checkAlerts = ({ stack, problems, last }: StackCheckView, open: readonly Alert[]): Alert[] => {
   const alerts = problems.map(({ kind, next }) => {
-    const problem = kind === 'failed' ? 'it failed the check of its backups' : 'its scheduled checks could not be tried';
+    const problem =
+      kind === 'failed' ? 'it failed the check of its backups' : 'its scheduled checks could not be tried';
     return alert(`check.${kind}`, stack, `stack ${stack}: ${problem}. Next: ${next}`);
   });
   if (last?.outcome !== 'not-tried' || problems.some(({ kind }) => kind === 'failed')) return alerts;

@@ -32,11 +32,7 @@ function riskOf(name: string, view: HostPathView, machines: number): DataRisk | 
     return risk('NO BACKUP YET', `is in no backup yet${percent}`, `task-org volume ls`);
   }
   if (data.verifiedError)
-    return risk(
-      'CHECK FAILED',
-      `has a backup that failed a check: ${data.verifiedError}`,
-      `task-org backup verify ${set}`,
-    );
+    return risk('CHECK FAILED', `has a backup that failed a check: ${data.verifiedError}`, `task-org verify ${set}`);
   if (data.overdue) return risk('BACKUP OVERDUE', 'has no recent backup', `task-org backup now ${set}`);
   const [held] = data.held ?? [];
   if (held !== undefined)

@@ -136,7 +136,7 @@ function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
   const ofBackup = (label: string, problem: string, next: string): DataRisk => risk(label, problem, next, isSafe);
   const failedCheck = data.verifiedError || data.comparedError;
   const copies = describeCopies(data.copies, data.copiesWanted, '/');
-  if (failedCheck) return risk('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
+  if (failedCheck) return risk('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `verify ${name}`);
   if (data.error && !data.progress) {
     const spared = data.spared
       ? `; thinning spares ${data.spared.map(shortId).join(', ')}, from before a loss of old data`
@@ -165,7 +165,7 @@ function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
   }
   if (data.held?.[0]) return risk('BACKUP HELD', `a backup is held: ${data.held[0].reason}`, `backup ls ${name}`);
   if (data.drilledError)
-    return ofBackup('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);
+    return ofBackup('CHECK FAILED', `it failed the check of its backup: ${data.drilledError}`, `try ${name} --check`);
   if (data.copies < Math.min(data.copiesWanted, machines - 1))
     return {
       ...ofBackup(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`),

@@ -79,6 +79,11 @@ const healthCheck: NonNullable<TaskSpec['healthCheck']> = {
 it.each<[string, string, Partial<TaskSpec>]>([
   ['its health check passes', 'grep -q saved data/word && touch data/ready; exec sleep 60', { healthCheck }],
   ['it is to end, and ends with 0', 'grep -q saved data/word', ONCE],
+  [
+    'the command of its label passes',
+    'touch data/ready; exec sleep 60',
+    { healthCheck, labels: { 'task-org.check': 'true' } },
+  ],
   ['it stays up', 'grep -q saved data/word && exec sleep 60', {}],
 ])('passes when %s', async (_name, script, spec) => {
   const began = performance.now();
@@ -94,6 +99,12 @@ it.each<[string, string, Partial<TaskSpec>, string]>([
   ['it is to end, and ends otherwise', 'exit 3', ONCE, 'it ended with exit code 3'],
   ['it does not stay up', 'echo no licence >&2; exit 0', {}, 'it ended with exit code 0; its last output: no licence'],
   ['it ends before it is healthy', 'exit 1', { healthCheck }, 'it ended with exit code 1'],
+  [
+    'the command of its label fails',
+    'touch data/ready; exec sleep 60',
+    { healthCheck, labels: { 'task-org.check': 'cat data/word; exit 4' } },
+    'the command of its label task-org.check exited with code 4: saved',
+  ],
   ['its program is missing', '', { command: ['/nowhere/db'] }, 'command not found: /nowhere/db'],
 ])('fails when %s, and says why', async (_name, script, spec, error) => {
   useLongTimeouts();

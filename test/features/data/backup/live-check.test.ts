@@ -13,7 +13,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { readCacheFile, writeCacheFile } from '#storage/snapshots/scan-cache.ts';
 import { thinnable } from '#core/state/backup-retention.ts';
-import { describeTrial } from '#features/data/backup/cli/backup/verify.ts';
 import { releaseHolds } from '#features/data/backup/core-checks.ts';
 import { checkLive, completeStoppedBackup, startLiveChecks } from '#features/data/backup/service/live-check.ts';
 import { backupAlerts } from '#features/monitoring/alerts/conditions.ts';
@@ -164,14 +163,6 @@ it('a stopped replica whose last backup an earlier release left empty is backed 
   if (stamp !== undefined) await ctx.local.write({ ...stamp, settled: true });
   await completeStoppedBackup({ ...ctx, peer: { ...ctx.peer, replicas: () => [] } }, SET, never);
   expect(await bed.fileIn(cluster.newest?.root as ChunkId)).toBe('good');
-});
-
-it('verify does not say a bare "ok" without a comparison', () => {
-  const trial = { set: 'db.0', backup: 'b', node: 'n1', at: 0, sizeBytes: 0, ms: 1, ok: true, error: '' };
-  expect(describeTrial({ ...trial, notCompared: 'n2 is unreachable' }).join('\n')).toMatch(
-    /^db\.0 ok \(restore only\): .*\n {2}not compared with the live volume: n2 is unreachable$/,
-  );
-  expect(describeTrial({ ...trial, ms: 0 })[0]).toMatch(/ read on \w+, as it was saved$/);
 });
 
 it('a webhook for all earlier alert types gets the new ones, and a selective one does not', () => {

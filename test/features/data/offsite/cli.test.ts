@@ -7,7 +7,7 @@ import { ApiClient } from '#client/api-client.ts';
 import { formatRecoveryKey, newRecoveryKey } from '#features/data/export/recovery-key.ts';
 import { addCommand } from '#features/data/offsite/cli/add.ts';
 import { keyCommand, updateCommand } from '#features/data/offsite/cli/manage.ts';
-import { nowCommand, verifyCommand } from '#features/data/offsite/cli/runs.ts';
+import { nowCommand } from '#features/data/offsite/cli/runs.ts';
 import { restoreInstructions } from '#features/data/offsite/cli/recovery-key.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { shellWords } from '#model/shell-words.ts';
@@ -31,7 +31,7 @@ async function offsite(args: string[], peer: Peer = (request) => expect.unreacha
   vi.spyOn(Poll.prototype, 'pause').mockResolvedValue();
   const spies = [process.stdout, process.stderr].map((to) => vi.spyOn(to, 'write').mockReturnValue(true));
   const program = new Command().option('--host <host>', '', 'unix:/nonexistent/api.sock').exitOverride();
-  for (const add of [addCommand, keyCommand, updateCommand, nowCommand, verifyCommand]) add(program);
+  for (const add of [addCommand, keyCommand, updateCommand, nowCommand]) add(program);
   try {
     await program.parseAsync(args, { from: 'user' });
     const [stdout, stderr] = spies.map((spy) => spy.mock.calls.map(([text]) => text).join(''));
@@ -159,8 +159,6 @@ describe('a run', () => {
   it.each([
     ['now', { results: [{ id: 7, error: { code: 'invalid_input', message: 'the target is full' } }] }, 'is full'],
     ['now', { results: [{ id: 7 }], snapshot: { ...snapshot, problems: ['db is old'] } }, 'db is old'],
-    ['verify', { results: [{ id: 7, check: { readBytes: 1, problems: ['a pack'] } }] }, 'offsite now'],
-    ['verify', { results: [{ id: 7, check: { readBytes: 1, problems: ['a pack'], isNewestIntact: true } }] }, 'forget'],
   ])('of %s exits with 1 for %j', async (verb, state, text) => {
     expect(await offsite([verb], peerWith(state))).toMatchObject(fails(1, text));
   });

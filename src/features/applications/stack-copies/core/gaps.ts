@@ -2,17 +2,9 @@ import { IGNORE_LABEL, isIgnoredByCheck } from '#model/check-labels.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { looksLikeData } from '#model/own-files.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import type { Gap } from '../schemas.ts';
 
 // A gap is data that a service uses, and that the backups would not bring back. Any gap fails a check.
-
-export interface Gap {
-  readonly service: string;
-  /** In the service's container. */
-  readonly path: string;
-  /** Continues a sentence that begins with the path. */
-  readonly problem: string;
-  readonly next: string;
-}
 
 const CACHE = /(^|[/_.-])(caches?|te?mp)([/_.-]|$)/i;
 /** Such folders are empty whenever their files have been processed. */
@@ -23,11 +15,14 @@ const ownName = ({ stack }: TaskSpec, volume: string): string =>
 
 /** False for caches, temporary files, logs and generated settings, and for the paths that the owner has excepted. */
 export const needsBackup = (spec: TaskSpec, path: string, volume = ''): boolean =>
-  looksLikeData(path) && !CACHE.test(path) && !CACHE.test(ownName(spec, volume)) && !isIgnoredByCheck(spec.labels, path);
+  looksLikeData(path) &&
+  !CACHE.test(path) &&
+  !CACHE.test(ownName(spec, volume)) &&
+  !isIgnoredByCheck(spec.labels, path);
 
 export const mayBeEmpty = (path: string): boolean => TRANSIT.test(path);
 
-const describeGap = ({ service, path, problem, next }: Gap): string => `${service}: ${path} ${problem}; ${next}`;
+export const describeGap = ({ service, path, problem, next }: Gap): string => `${service}: ${path} ${problem}; ${next}`;
 
 const EXCEPTION = `If a path needs no backup, list it in its service's label ${IGNORE_LABEL}`;
 

@@ -76,6 +76,9 @@ function isolateOn(api: ApiContext, names: Names, specs: readonly TaskSpec[], no
   return { ...isolated, lacks };
 }
 
+const aloneHint = ({ purpose }: CopyOrder): { hint?: string } =>
+  purpose === 'check' ? { hint: 'task-org try TASK --check starts one task alone' } : {};
+
 /** Returns the best machine that has room. Throws a retryable error if none has. */
 async function chooseMachine(
   { api, machine }: CopyContext,
@@ -100,6 +103,7 @@ async function chooseMachine(
     `no machine can run a copy of stack ${names.stack} (${reasons.slice(0, 3).join('; ')})`,
     {
       retryable: true,
+      ...aloneHint(order),
     },
   );
 }
@@ -241,17 +245,37 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   );
   api.permit?.(specs);
   const wanted = isolateOn(api, names, specs, api.self).specs.map(({ copyOf }) => copyOf?.task);
-  if (wanted.length === 0) throw new TaskOrgError('refused', `no service of stack ${stack} can run in isolation`);
+  if (wanted.length === 0)
+    throw new TaskOrgError('refused', `no service of stack ${stack} can run in isolation`, aloneHint(order));
   const included = specs.filter(({ name }) => wanted.includes(name));
   const isOffsite = order.offsite !== undefined;
   const isNewest = (isOffsite ? order.atMs : chosen.atMs) === undefined;
   const hostBackups =
-    purpose === 'check' ? await hostBackupsOf(ctx, included, { ...order, atMs: isOffsite ? chosen.atMs : (order.atMs ?? chosen.atMs) }, signal) : [];
-  const used = { specs: included, hostBackups };
-  const { missing, notes, backupOf, ...data } = await planData(ctx, names, chosen, used, signal);
-  const gaps = purpose === 'check' ? await findGaps(ctx, { ...used, isNewest, isOffsite, backupOf }, signal) : [];
+    purpose === 'check'
+      ? await hostBackupsOf(
+          ctx,
+          included,
+          { ...order, atMs: isOffsite ? chosen.atMs : (order.atMs ?? chosen.atMs) },
+          signal,
+        )
+      : [];
+  const { missing, notes, backupOf, ...data } = await planData(
+    ctx,
+    names,
+    chosen,
+    { specs: included, hostBackups },
+    signal,
+  );
+  const coverage = { hostBackups, isNewest, isOffsite, backupOf };
+  // The newest off-site snapshot may be older than a service.
+  const present = isNewest ? servicesOf(api.driver.peer.state(), stack).map(({ spec }) => spec) : [];
+  const { leftOut } = isolateOn(api, names, present, api.self);
+  const added = present.filter(({ name }) => !leftOut.has(name) && !specs.some((spec) => spec.name === name));
+  const gaps = purpose === 'check' ? await findGaps(ctx, { ...coverage, specs: [...included, ...added] }, signal) : [];
   if (gaps.length > 0) throw new GapError(gaps);
-  const unsaved = missing.filter((name) => purpose === 'update' && taskNamed(api.driver.peer.state(), name)?.spec.backup);
+  const unsaved = missing.filter(
+    (name) => purpose === 'update' && taskNamed(api.driver.peer.state(), name)?.spec.backup,
+  );
   if (unsaved.length > 0 || (purpose === 'check' && data.parts.length === 0))
     throw new TaskOrgError('not_found', `${unsaved.join(', ') || `stack ${stack}`} has no backup`, {
       hint: `task-org backup now --stack ${stack}`,

@@ -9,7 +9,8 @@ import { isAddedOwner, isReproducible } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import type { FeatureViews } from '#services/api/feature-views.ts';
 import type { SnapshotSource } from '#storage/paths/snapshot-paths.ts';
-import { type Gap, mayBeEmpty, needsBackup } from '../core/gaps.ts';
+import { mayBeEmpty, needsBackup } from '../core/gaps.ts';
+import type { Gap } from '../schemas.ts';
 import type { Chosen } from './choose-data.ts';
 import type { CopyContext } from './context.ts';
 import type { HostBackup } from './host-backups.ts';
@@ -80,7 +81,13 @@ async function emptied(
   return undefined;
 }
 
-async function faultOfVolume(ctx: CopyContext, coverage: Coverage, spec: TaskSpec, volume: Volume, signal: AbortSignal) {
+async function faultOfVolume(
+  ctx: CopyContext,
+  coverage: Coverage,
+  spec: TaskSpec,
+  volume: Volume,
+  signal: AbortSignal,
+) {
   const name = spec.group ?? spec.name;
   const part = `volume/${volume.name}`;
   const chosen = coverage.backupOf(name, part);

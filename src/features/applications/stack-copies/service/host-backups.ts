@@ -22,7 +22,12 @@ export interface HostBackup {
   readonly chosen: Chosen | undefined;
 }
 
-function inCluster({ api, blobs }: CopyContext, set: DataSetId, atMs: number | undefined): Chosen | undefined {
+/** The last backup up to that time, or else the newest. */
+export function backupInCluster(
+  { api, blobs }: CopyContext,
+  set: DataSetId,
+  atMs: number | undefined,
+): Chosen | undefined {
   const known = api.driver.peer.state().dataSets.get(set);
   const backup = atMs === undefined ? newestBackup(known) : known?.backups.findLast((one) => completedAt(one) <= atMs);
   if (backup === undefined) return undefined;
@@ -70,7 +75,7 @@ export async function hostBackupsOf(
       const bind = binds.find(({ source }) => isWithin(path, source));
       if (bind === undefined) continue;
       const targets = typeof offsite === 'string' ? [offsite] : ctx.offsite.targets();
-      const chosen = offsite ? await atTargets(ctx, set, targets, atMs, signal) : inCluster(ctx, set, atMs);
+      const chosen = offsite ? await atTargets(ctx, set, targets, atMs, signal) : backupInCluster(ctx, set, atMs);
       const target = bind.target + path.slice(bind.source.length);
       found.push({ spec, path, target, set, isOff, chosen: isOff ? undefined : chosen });
     }

@@ -5,10 +5,10 @@ import { isLoopback } from '#model/endpoint.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { schemeAt } from '#model/web-ports.ts';
 import { type ApiContext, commitAndApply, metaOf, proposeCommand, untilApplied } from '#services/api/context.ts';
-import { route, type Routes } from '#services/api/openapi.ts';
+import { route, type Routes, TaskParam } from '#services/api/openapi.ts';
 import { ChangeView, itemsOf } from '#services/api/schemas.ts';
 import { whileWaited } from '#services/api/streaming.ts';
-import { findNode } from '#services/api/views.ts';
+import { findNode, findTask } from '#services/api/views.ts';
 import { revisionsOf } from '#features/applications/compose/core.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
@@ -28,7 +28,7 @@ import {
   stackChecks,
   stackCopies,
 } from '../model.ts';
-import { CheckBody, ChecksView, CopyLink, CopyRequest, CopyView, ScheduleBody, ServicePort } from '../schemas.ts';
+import { CheckBody, ChecksView, CopyLink, CopyRequest, CopyView, Gap, ScheduleBody, ServicePort } from '../schemas.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
 import { targetOf } from './relays.ts';
 
@@ -217,4 +217,15 @@ function checkRoutes(app: Routes, api: ApiContext): void {
 export function stackCopyRoutes(app: Routes, ctx: CopyContext): void {
   copyRoutes(app, ctx);
   checkRoutes(app, ctx.api);
+  app.post(
+    '/tasks/:task/backup-gaps',
+    route('operator', 'Find the data of a task that its backups would not bring back', itemsOf(Gap), {
+      params: TaskParam,
+    }),
+    async ({ params: { task } }, reply) => {
+      await ctx.api.driver.readCurrent();
+      const { gapsOfTask } = await import('./task-gaps.ts');
+      return { items: await gapsOfTask(ctx, findTask(ctx.api.driver.peer, task), whileWaited(reply)) };
+    },
+  );
 }

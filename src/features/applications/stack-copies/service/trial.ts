@@ -147,11 +147,7 @@ async function run(ctx: CopyContext, trial: Trial): Promise<Run> {
   const { order, signal } = trial;
   let name: string | undefined;
   try {
-    const begun = await begin(
-      ctx,
-      { ...order, lifetimeMs: trial.waitTimeoutMs + MAX_PREPARATION_MS },
-      signal,
-    );
+    const begun = await begin(ctx, { ...order, lifetimeMs: trial.waitTimeoutMs + MAX_PREPARATION_MS }, signal);
     const { copy, lacks } = begun;
     name = copy.name;
     const { finding, ...judged } = await judge(ctx, begun, trial);

@@ -29,12 +29,12 @@ export function drillRoutes(app: Routes, ctx: BackupApiContext): void {
       const record = task?.slots[slot];
       if (task === undefined || record === undefined)
         throw new TaskOrgError('refused', `the task of ${id} was removed: there is nothing to start`, {
-          hint: `task-org backup verify ${id} test-restores its data`,
+          hint: `task-org verify ${id} test-restores its data`,
         });
       expectOwnData(task);
       const { name, backup } = task.spec;
       if (set === undefined || newestBackup(set) === undefined)
-        throw new TaskOrgError('refused', `${id} has no backup that a drill could begin with`, {
+        throw new TaskOrgError('refused', `${id} has no backup to start from`, {
           hint: backup === undefined ? `task-org backup policy ${name} --every 10s` : `task-org backup now ${name}`,
         });
       const on = request.body.on === undefined ? undefined : findNode(peer, request.body.on);
@@ -49,7 +49,7 @@ function placeFor(driver: PeerDriver, task: TaskRecord, slot: SlotRecord, on: No
   if (on !== undefined && slot.state.kind === 'assigned' && slot.state.node === on)
     throw new TaskOrgError(
       'refused',
-      `${name} runs on ${nodeName(peer, on)}: a drill shows what would be left without that machine`,
+      `${name} runs on ${nodeName(peer, on)}: a check shows what would be left without that machine`,
       {
         hint: 'leave out --on, or name another machine',
       },

@@ -5,12 +5,14 @@ import type { ReplicaId, DesiredReplica } from '#core/reconcile/types.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { nextGeneration } from '#core/state/apply-slots.ts';
 import { type BackupRecord, type DataSetRecord, type Drill, newestBackup } from '#model/backups.ts';
+import { CHECK_LABEL, checkCommandOf } from '#model/check-labels.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { type MonoMs, taskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { Runtime, RuntimeEvent } from '#ports/runtime.ts';
 import type { Sandbox } from '#ports/sandbox.ts';
 import type { HealthChecker } from '#driver/health-check.ts';
+import { firstCharacters, runInReplica } from '#driver/probe.ts';
 import type { Sandboxes } from '#driver/sandboxes.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { partsOf } from './image-parts.ts';
@@ -96,7 +98,7 @@ export async function runDrill(
   const drilled: Drill = { root, at, by: peer.self, sizeBytes, ...times, error };
   log.info({ set: set.id, root, ...times }, error === '' ? 'a drill passed' : 'a drill failed');
   const done = await ctx.propose({ type: 'backup.drill', by: peer.self, at, set: set.id, drilled });
-  if (!done.ok) throw new TaskOrgError('no_quorum', `the drill was not recorded: ${done.message}`, { retryable: true });
+  if (!done.ok) throw new TaskOrgError('no_quorum', `the check was not recorded: ${done.message}`, { retryable: true });
   return drilled;
 }
 
@@ -151,7 +153,11 @@ async function startAndWait(
       untilHealthy(checkHealth(sandbox), runtime, withHealthCheck(replica, healthCheck), within),
       ended,
     ]);
-    if (end === 'healthy') return healthCheck === undefined ? startedMs : took();
+    if (end === 'healthy') {
+      const healthyMs = healthCheck === undefined ? startedMs : took();
+      await runOwnersCommand(runtime, replica, within);
+      return healthyMs;
+    }
     if (end.exitCode === 0 && restart.policy !== 'always') return took();
     const how = end.oomKilled ? 'ran out of memory' : `ended with exit code ${end.exitCode ?? 'unknown'}`;
     throw new TaskOrgError('runtime_failed', `it ${how}`);
@@ -162,6 +168,17 @@ async function startAndWait(
   } finally {
     over.abort();
   }
+}
+
+/** Throws runtime_failed with the beginning of its output, unless it exits with 0. */
+async function runOwnersCommand(runtime: Runtime, replica: DesiredReplica, signal: AbortSignal): Promise<void> {
+  const command = checkCommandOf(replica.spec.labels);
+  if (command === undefined) return;
+  const read = firstCharacters(LAST_CHARACTERS);
+  const { exitCode, output } = await runInReplica(runtime, formatReplicaId(replica), command, read, signal);
+  if (exitCode === 0) return;
+  const how = signal.aborted ? 'did not end in time' : `exited with code ${exitCode}`;
+  throw new TaskOrgError('runtime_failed', `the command of its label ${CHECK_LABEL} ${how}: ${output.trim()}`);
 }
 
 type End = Extract<RuntimeEvent, { type: 'exited' }>;
@@ -226,7 +243,11 @@ export function checkDrillable(spec: TaskSpec): void {
     (grant) => !grant.endsWith(':ro') && grant !== 'host-network',
   );
   if (unsafe.length > 0)
-    throw new TaskOrgError('refused', `a drill of ${spec.name} could change the machine through ${unsafe.join(', ')}`, {
-      hint: 'test its backup with task-org backup verify',
-    });
+    throw new TaskOrgError(
+      'refused',
+      `a second replica of ${spec.name} could change the machine through ${unsafe.join(', ')}`,
+      {
+        hint: `task-org ${spec.stack === undefined ? `verify ${spec.name} tests its backup` : `try ${spec.stack} --check isolates it`}`,
+      },
+    );
 }

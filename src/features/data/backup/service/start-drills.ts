@@ -45,7 +45,7 @@ export function openDrills(
       // The requester may have just taken a backup, so catch up first. Without a quorum the result could not be
       // recorded.
       if (!(await ctx.catchUp()))
-        throw new TaskOrgError('no_quorum', 'no majority is in reach: a drill could not be recorded', {
+        throw new TaskOrgError('no_quorum', 'no majority is in reach: the check could not be recorded', {
           retryable: true,
           hint: 'task-org cluster status shows the master and the quorum',
         });

@@ -44,7 +44,7 @@ export function exportCommands(backup: Command): void {
       'task-org backup export --all --to /mnt/usb/cluster --key-file ~/cluster.key',
       'task-org backup export --all --to /mnt/usb/cluster    # again: what has changed since',
       'task-org backup export db --to /mnt/usb/cluster    # takes its place among the others',
-      'task-org backup exports /mnt/usb/cluster --verify',
+      'task-org verify --from /mnt/usb/cluster',
       'task-org cluster restore --from /mnt/usb/cluster --key-file ~/cluster.key',
     ),
   );

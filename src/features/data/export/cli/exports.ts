@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, listOptions } from '#terminal/command.ts';
 import { type ListOptions, printList } from '#terminal/output.ts';
@@ -12,13 +12,10 @@ export function exportsCommand(backup: Command): void {
     backup
       .command('exports <dir>')
       .description('list the exports in a directory; no cluster and no key is needed')
-      .option('--verify', 'read all of them again; what is damaged is copied again by the next export')
-      .option('--key-file <file>', 'the recovery key, so that --verify names the tasks that damage affects'),
+      .addOption(new Option('--verify', 'see task-org verify --from').hideHelp())
+      .addOption(new Option('--key-file <file>', 'see task-org verify --from').hideHelp()),
   );
-  command.addHelpText(
-    'after',
-    examples('task-org backup exports /mnt/usb/cluster', 'task-org backup exports /mnt/usb/cluster --verify'),
-  );
+  command.addHelpText('after', examples('task-org backup exports /mnt/usb/cluster'));
   clientAction(command, (_client, dir: string, options: ExportsOptions) => listExports(dir, options));
 }
 

@@ -4,7 +4,7 @@ import { showProgress } from '#terminal/progress.ts';
 import type { About } from '../manifest.ts';
 import type { Damage, Repository, Snapshots, Verified } from '../repository/types.ts';
 
-// What `backup exports` and `offsite snapshots` share.
+// What `backup exports`, `offsite snapshots` and `verify --from` share.
 
 export type Listed = Snapshots & Partial<Verified>;
 
@@ -46,16 +46,17 @@ export function describeDamage({ object, contents, snapshots }: Damage): FieldIs
   };
 }
 
-/** Names every damaged object. */
-export function throwIfDamaged({ broken, damage = [] }: Listed, message: string, hint: string): void {
+/** Names every damaged object. `keyHint` continues a hint, and is empty if the recovery key would tell no more. */
+export function damageOf({ broken, damage = [] }: Listed): { details: FieldIssue[]; keyHint: string } {
   const details = [
     ...broken.map(({ name, error }) => ({ path: name, message: error.message })),
     ...damage.map(describeDamage),
   ];
   const lacksKey = damage.some(({ contents }) => contents.length === 0);
-  if (details.length > 0)
-    throw new TaskOrgError('refused', message, {
-      details,
-      hint: `${hint}${lacksKey ? '. Add --key-file to see which tasks are affected' : ''}`,
-    });
+  return { details, keyHint: lacksKey ? '. Add --key-file to see which tasks are affected' : '' };
+}
+
+export function throwIfDamaged(listed: Listed, message: string, hint: string): void {
+  const { details, keyHint } = damageOf(listed);
+  if (details.length > 0) throw new TaskOrgError('refused', message, { details, hint: hint + keyHint });
 }

@@ -1,4 +1,4 @@
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
@@ -30,7 +30,7 @@ const report = ({ format }: RunOptions, value: object, text: string): void =>
   print(format === 'json' ? JSON.stringify(value) : text);
 
 /** Undefined with `--detach`. Throws the error of a run that failed. */
-async function run(
+export async function run(
   client: ApiClient,
   name: string,
   request: { readonly kind: RunKind; readonly body?: VerifyBody | PruneBody },
@@ -63,34 +63,6 @@ export function nowCommand(offsite: Command): void {
     report(options, { id, ...snapshot }, `${name}: snapshot ${id}, ${summary}`);
     if (problems.length === 0) printWarnings(gaps.map(({ task, reason }) => `${task}: ${reason}`));
     failWith(problems, name, 'the snapshot is incomplete', 'fix the cause and run it again; only changes are sent');
-  });
-}
-
-export function verifyCommand(offsite: Command): void {
-  const command = offsite
-    .command('verify [name]')
-    .description('check that all snapshots are complete, and read back a sample')
-    .option('--sample <size>', "how much to read, e.g. 1g (default: the target's sample)")
-    .addOption(new Option('--all', 'read everything').conflicts('sample'));
-  addRunOptions(command).addHelpText('after', examples('task-org offsite verify', 'task-org offsite verify nas --all'));
-  type Options = RunOptions & { readonly sample?: string; readonly all?: boolean };
-  clientAction(command, async (client, given: string | undefined, options: Options) => {
-    const name = await chooseTarget(client, given);
-    const sample = options.all ? 'all' : options.sample;
-    const body = sample === undefined ? {} : { sample };
-    const ended = await run(client, name, { kind: 'verify', body }, options);
-    const check = ended?.result.check;
-    if (check === undefined) return;
-    const { readBytes, problems } = check;
-    if (readBytes === 0 && problems.length === 0 && ended?.target.snapshot === undefined)
-      throw new TaskOrgError('not_found', `${name} has no snapshot of this cluster to verify`, {
-        hint: `task-org offsite now ${name}`,
-      });
-    report(options, check, `${name}: ${bytes(readBytes)} read, ${problems.length > 0 ? 'DAMAGED' : 'no damage found'}`);
-    const hint = check.isNewestIntact
-      ? `the newest snapshot is intact; remove the damaged ones with task-org offsite forget ${name} SNAPSHOT`
-      : `task-org offsite now ${name} sends again what the cluster still has; then verify again`;
-    failWith(problems, name, 'not every snapshot can be restored', hint);
   });
 }
 

@@ -25,9 +25,7 @@ export function snapshotsCommand(offsite: Command): void {
     .command('snapshots [target]')
     .description("list a target's snapshots, by its name, or by its URL without a cluster or a key")
     .option('--contents', 'list what the newest snapshot holds, or the one that --at chooses')
-    .addOption(
-      new Option('--verify', 'read all data from this machine, and name every damaged object').conflicts('contents'),
-    );
+    .addOption(new Option('--verify', 'see task-org verify --from').conflicts('contents').hideHelp());
   addSourceOptions(listOptions(command)).addHelpText(
     'after',
     examples(

@@ -28,7 +28,7 @@ function staleness(target: Target, wall: number): string | undefined {
 function problemsOfTarget(target: Target, wall: number): OffsiteProblemView[] {
   const { name, snapshot, check, backup, verify } = target;
   const runNow = `run task-org offsite now ${name}`;
-  const runCheck = `run task-org offsite verify ${name}`;
+  const runCheck = `run task-org verify --offsite ${name}`;
   const backupRemedy = backup.error?.hint ?? runNow;
   const backupFailure = isStale(target, wall) ? undefined : backup.error?.message;
   const step = backup.hasCommitted ? 'prune' : 'backup';

@@ -170,7 +170,7 @@ async function check(
   const missing = newestAt === undefined || newest ? [] : [`snapshot ${new Date(newestAt).toISOString()} is missing`];
   const problems = bounded(
     [...missing, ...broken.map(({ error }) => error.message), ...objects, ...incomplete],
-    '; task-org offsite snapshots --verify names them all',
+    '; task-org verify --from TARGET names them all',
   );
   const isNewestIntact = problems.length > 0 && newest !== undefined && !lacking.has(newest.name);
   return { at: Date.now(), readBytes, problems, ...(isNewestIntact && { isNewestIntact }) };

@@ -75,7 +75,7 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
       const leftOut = dataSetsOf(peer.state(), name).reduce((sum, set) => sum + (newestBackup(set)?.leftOut ?? 0), 0);
       if (converts && leftOut > 0)
         warnings.push(
-          `the data is carried over through a backup, which leaves out ${leftOut} sockets, devices or mount points; task-org backup verify ${name} names them`,
+          `the data is carried over through a backup, which leaves out ${leftOut} sockets, devices or mount points; task-org verify ${name} names them`,
         );
       if (action === 'adjust' && sizeOf(spec) < sizeOf(before))
         warnings.push('an existing file system never shrinks; to apply a lower size, convert to none and back');

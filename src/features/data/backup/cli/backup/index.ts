@@ -6,11 +6,9 @@ import { policyCommand } from './policy.ts';
 import { releaseCommand } from './release.ts';
 import { restoreCommand } from './restore.ts';
 import { rmCommand } from './rm.ts';
-import { verifyCommand } from './verify.ts';
 
 export function backupCommands(program: Command): Command {
   const backup = program.command('backup').description('manage backups').addHelpText('after', SEE_RESTORE);
-  for (const add of [lsCommand, nowCommand, policyCommand, releaseCommand, restoreCommand, rmCommand, verifyCommand])
-    add(backup);
+  for (const add of [lsCommand, nowCommand, policyCommand, releaseCommand, restoreCommand, rmCommand]) add(backup);
   return backup;
 }

@@ -119,7 +119,7 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
           value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')),
         },
         ...(listing.items.some(checked) ? [{ title: 'CHECKED', value: checked }] : []),
-        { title: 'DRILLED', priority: 'low', value: (v) => trial(v.drilledAt, v.drilledError) },
+        { title: 'TRIED', priority: 'low', value: (v) => trial(v.drilledAt, v.drilledError) },
         { title: 'ERROR', value: errorOf, width: 48 },
       ],
       (v) => v.ref,
