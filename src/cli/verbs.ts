@@ -151,7 +151,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => {
         const { offsiteCommands } = await import('#features/data/offsite/cli.ts');
         const { verifyAlias } = await loadVerify();
-        return (program) => verifyAlias(offsiteCommands(program, loadRestores), 'offsite');
+        return (program) => verifyAlias(offsiteCommands(program, loadRestores), 'snapshots');
       },
     ],
     [

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { peerProgram } from '#chaos/scenario/peer-command.ts';
 import { OurCluster } from '#test/bench/ours.ts';
 import { report } from '#test/fixtures/example-cluster.ts';
@@ -26,7 +26,7 @@ const service = (more: object) => ({
   ...more,
 });
 
-describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:conntrack'))('a check', { timeout: 240_000 }, () => {
+describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrack'))('a check', { timeout: 240_000 }, () => {
   const dir = join(tmpdir(), 'tocpc');
   const lab = createHostLab({ hosts: HOSTS.length, dir, prefix: 'tocpc', subnet: '10.171.149.0/24', docker: true });
   const cluster = new OurCluster(lab, HOSTS);
@@ -56,7 +56,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:conntrack'))('a che
     mkdirSync(folder, { recursive: true });
     writeFileSync(join(folder, 'motd'), 'hello');
     writeFileSync(join(folder, 'compose.yaml'), JSON.stringify(project));
-    await taskOrg('compose', '-f', `${home}/${name}/compose.yaml`, 'up', '--wait', '--yes');
+    await taskOrg('compose', '-f', `${home}/${name}/compose.yaml`, 'up', '--wait', '--replication', 'sync');
   }
 
   beforeAll(async () => {
@@ -77,9 +77,8 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:conntrack'))('a che
     };
     await up('album', { services, volumes: { uploads: {}, cache: {} } });
     await inWeb('echo note >/uploads/note');
-    await expect
-      .poll(() => attempt('volume', 'files', 'album-web:/media'), { timeout: 90_000, interval: 2000 })
-      .toMatchObject({ code: 0 });
+    for (const path of ['/media', '/list'])
+      await vi.waitFor(() => taskOrg('volume', 'files', `album-web:${path}`), { timeout: 90_000, interval: 2000 });
     await backUp();
   }, 400_000);
   afterAll(async () => {
@@ -96,6 +95,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:conntrack'))('a che
 
   it('verifies the same stack and its export with one verb', async () => {
     const table = await taskOrg('verify', 'album');
+    expect(table).toMatch(/^album-\S+ +copies +ok /m);
     expect(table).toMatch(/^host-\S+ +backup +ok /m);
     expect(table).toMatch(/^album-\S+ +backup +ok /m);
     await taskOrg('backup', 'export', '--all', '--to', `${home}/export`, '--key-file', `${home}/export.key`);
@@ -116,7 +116,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', 'program:conntrack'))('a che
   it('fails for an emptied volume, and for data outside volumes', async () => {
     await inWeb('rm /uploads/note; mkdir -p /srv/data; echo rows >/srv/data/app.db');
     await backUp();
-    await expectFailure(/\/uploads is empty in the backup, but had data at .* \(and 2 more\)/);
+    await expectFailure(/\/uploads is empty in the backup, but had data at .* Other such paths: 2/);
     expect(await taskOrg('try', 'album', '--logs')).toContain('web: /srv/data has data outside its volumes');
   });
 

@@ -60,11 +60,11 @@ ${examples('task-org verify', 'task-org verify shop', 'task-org verify --offsite
 
 /** Adds the hidden `backup verify`, `volume verify` or `offsite verify` of release 0.8.0 to that family of commands. */
 export function verifyAlias(family: Command, check: Row['check']): void {
-  const argument = { backup: '[task]', copies: '<task>', offsite: '[name]' }[check];
+  const argument = { backup: '[task]', copies: '<task>', snapshots: '[name]' }[check];
   const command = family.command(`verify ${argument}`, { hidden: true }).description('see task-org verify');
-  if (check === 'offsite') addTargetOptions(command);
+  if (check === 'snapshots') addTargetOptions(command);
   clientAction(command, async (client, name: string | undefined, options: Options) => {
-    if (check !== 'offsite') return report(await verifyVolumes(client, name, [check], false));
+    if (check !== 'snapshots') return report(await verifyVolumes(client, name, [check], false));
     report(await rowsOf(client, undefined, { ...options, offsite: name ?? true }), options.format);
   });
 }

@@ -23,7 +23,7 @@ async function verifyTarget(client: ApiClient, name: string, options: TargetOpti
   const { readBytes, problems, isNewestIntact } = check;
   if (readBytes === 0 && problems.length === 0 && ended?.target.snapshot === undefined)
     throw new TaskOrgError('not_found', 'it has no snapshot of this cluster', { hint: `task-org offsite now ${name}` });
-  const row = { ...check, name, check: 'offsite' } as const;
+  const row = { ...check, name, check: 'snapshots' } as const;
   if (problems.length === 0) return [{ ...row, result: 'ok', detail: `${bytes(readBytes)} read, no damage found` }];
   const detail = `${bytes(readBytes)} read, not every snapshot can be restored`;
   const next = isNewestIntact
@@ -44,7 +44,7 @@ export async function verifyTargets(
   for (const one of names) {
     const found = await verifyTarget(client, one, options).catch((error: unknown) => {
       if (!known.includes(one) || (error instanceof TaskOrgError && error.code === 'invalid_input')) throw error;
-      return [notChecked(one, 'offsite', error)];
+      return [notChecked(one, 'snapshots', error)];
     });
     rows.push(...found);
   }
@@ -69,7 +69,7 @@ export async function verifyLocation(
         hint: 'check the path, and that a disk is mounted on this machine',
       });
     const { details, keyHint } = damageOf(listed);
-    const row = { name: from, check: 'offsite' } as const;
+    const row = { name: from, check: 'snapshots' } as const;
     if (details.length === 0) return [{ ...row, result: 'ok', detail: `snapshots read: ${total}, no damage found` }];
     const detail = `snapshots read: ${total}, damaged: ${listed.broken.length + (listed.lacking?.size ?? 0)}`;
     const next = `the next export or off-site backup sends again what the cluster still has${keyHint}`;

@@ -6,7 +6,7 @@ import { type Column, note, printList } from '#terminal/output.ts';
 
 export interface Row {
   readonly name: string;
-  readonly check: 'backup' | 'copies' | 'offsite';
+  readonly check: 'backup' | 'copies' | 'snapshots';
   /** `unproven`: no damage was found, but the check could not be completed. */
   readonly result: 'ok' | 'failed' | 'unproven';
   readonly detail: string;

@@ -7,7 +7,7 @@ import { taskId, wallMs } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { encodeFrame, FRAME } from '#services/remote/stream-frames.ts';
-import { assign, commit, init, POLICY, rootOf, START, story, submit, taken } from '#test/core/state/fixtures.ts';
+import { admit, assign, commit, init, POLICY, rootOf, START, story, submit, taken } from '#test/core/state/fixtures.ts';
 
 const NEVER = new AbortController().signal;
 const mount = (path: string, name = 'data') => ({ volumes: [{ name, path, readOnly: false }] });
@@ -18,7 +18,7 @@ async function gaps(
   spec: Partial<TaskSpec>,
   { backups = [] as number[], now = -1, containerData = [] as string[] } = {},
 ) {
-  const s = story(init, submit('db', { runtime: 'docker', image: 'db:1', onPartition: 'stop', ...spec }));
+  const s = story(init, admit('n2'), submit('db', { runtime: 'docker', image: 'db:1', onPartition: 'stop', ...spec }));
   s.run(assign('db', 0, 4, 'n1'));
   const files = new Map<string, number>();
   function backUp(count: number): string {

@@ -58,7 +58,7 @@ async function run(line: string, answers: Record<string, unknown> = {}) {
   verifyCommand(program);
   verifyAlias(program.command('backup'), 'backup');
   verifyAlias(program.command('volume'), 'copies');
-  verifyAlias(program.command('offsite'), 'offsite');
+  verifyAlias(program.command('offsite'), 'snapshots');
   try {
     await program.parseAsync(line.split(' '), { from: 'user' });
     const [stdout = '', stderr] = spies.map((spy) => spy.mock.calls.map(([text]) => text).join(''));
@@ -79,10 +79,10 @@ it.each([
   ['verify shop-worker', SHOP],
   ['verify db', SHOP],
   ['verify notes', ['notes.0 backup ok']],
-  ['verify --offsite', ['nas offsite ok']],
+  ['verify --offsite', ['nas snapshots ok']],
   ['volume verify shop-db', ['shop-db.0 copies ok']],
   ['backup verify shop-db', ['shop-db.0 backup ok']],
-  ['offsite verify nas --all', ['nas offsite ok']],
+  ['offsite verify nas --all', ['nas snapshots ok']],
 ])('%s runs the checks that apply', async (line, rows) => expect(await run(line)).toMatchObject({ code: 0, rows }));
 
 it('never says ok without a comparison', async () => {

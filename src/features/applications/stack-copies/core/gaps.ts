@@ -33,7 +33,7 @@ export class GapError extends TaskOrgError {
 
   constructor(gaps: readonly Gap[]) {
     const lines = gaps.map(describeGap);
-    super('refused', `${lines[0]}${lines.length > 1 ? ` (and ${lines.length - 1} more)` : ''}`);
+    super('refused', `${lines[0]}${lines.length > 1 ? `. Other such paths: ${lines.length - 1}` : ''}`);
     this.service = gaps[0]?.service ?? '';
     this.output = `${lines.join('\n')}\n${EXCEPTION}.\n`;
   }

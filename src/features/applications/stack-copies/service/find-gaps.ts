@@ -30,6 +30,8 @@ export interface Coverage {
 
 type Fault = Pick<Gap, 'problem' | 'next'>;
 
+const MOUNT_VOLUME = 'copy its files out, mount a volume there, and copy them back';
+
 const turnedOff = (holder: string): Fault => ({
   problem: 'is in no backup, because its backups are off',
   next: `turn them on with task-org backup policy ${holder} --every 1m`,
@@ -123,7 +125,7 @@ async function gapsOf(ctx: CopyContext, coverage: Coverage, saved: TaskSpec, vie
     if (!isReproducible(volume) && volume.name !== MEMBER_VOLUMES && needsBackup(spec, volume.path, volume.name))
       add(volume.path, await faultOfVolume(ctx, coverage, spec, volume, signal));
   for (const path of task && spec.group !== undefined ? dataLocation(state, task).leftBehind : [])
-    if (needsBackup(spec, path)) add(path, turnedOff(spec.group ?? spec.name));
+    if (needsBackup(spec, path)) add(path, { problem: 'is a volume of its image, which is in no backup', next: MOUNT_VOLUME });
   for (const { from, path, name } of spec.volumes) {
     const folder = from === undefined ? undefined : taskNamed(state, from)?.spec;
     if (folder === undefined || !needsBackup(spec, path, name)) continue;
@@ -141,7 +143,7 @@ async function gapsOf(ctx: CopyContext, coverage: Coverage, saved: TaskSpec, vie
     if (needsBackup(spec, path))
       add(path, {
         problem: 'has data outside its volumes, which is in no backup',
-        next: 'copy it out, mount a volume there, and copy it back',
+        next: MOUNT_VOLUME,
       });
   return [...gaps.values()];
 }
