@@ -1,10 +1,11 @@
 import { describe, expect, it } from 'vitest';
+import { nextGeneration } from '#core/state/apply-slots.ts';
 import { runCheckCommand } from '#features/applications/stack-copies/service/check-commands.ts';
 import { gapsOfTask } from '#features/applications/stack-copies/service/task-gaps.ts';
 import { COPY_LIMITS } from '#features/applications/stack-copies/model.ts';
 import { checkCommandOf } from '#model/check-labels.ts';
-import { taskId, wallMs } from '#model/ids.ts';
-import type { TaskRecord } from '#model/records.ts';
+import { wallMs } from '#model/ids.ts';
+import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { encodeFrame, FRAME } from '#services/remote/stream-frames.ts';
 import { admit, assign, commit, init, POLICY, rootOf, START, story, submit, taken } from '#test/core/state/fixtures.ts';
@@ -19,11 +20,12 @@ async function gaps(
   { backups = [] as number[], now = -1, containerData = [] as string[] } = {},
 ) {
   const s = story(init, admit('n2'), submit('db', { runtime: 'docker', image: 'db:1', onPartition: 'stop', ...spec }));
-  s.run(assign('db', 0, 4, 'n1'));
+  const { g } = nextGeneration(s.state, s.task('db').slots[0] as SlotRecord);
+  expect(s.run(assign('db', 0, g, 'n1')).result).toEqual({ ok: true });
   const files = new Map<string, number>();
   function backUp(count: number): string {
     const n = files.size + 1;
-    s.run(commit('db', 0, taken(n, 4, n, { at: wallMs(START + n * 1000) })));
+    s.run(commit('db', 0, taken(n, g, n, { at: wallMs(START + n * 1000) })));
     files.set(rootOf(n), count);
     return rootOf(n);
   }
@@ -38,7 +40,7 @@ async function gaps(
   };
   const api = { driver: { peer, readCurrent: async () => {} }, views, data };
   const ctx = { api, blobs: { paths }, offsite: { targets: () => [] } };
-  const found = await gapsOfTask(ctx as never, s.state.tasks.get(taskId('db')) as TaskRecord, NEVER);
+  const found = await gapsOfTask(ctx as never, s.task('db'), NEVER);
   return found.map(({ service, path, problem, next }) => `${service} ${path} ${problem}; ${next}`);
 }
 
