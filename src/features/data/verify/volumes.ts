@@ -21,7 +21,11 @@ async function volumesNamed(client: ApiClient, name: string | undefined): Promis
   const all = await listVolumes(client);
   if (name === undefined) return all;
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks?all=true');
-  const matches = (['name', 'stack', 'service'] as const).map((field) => items.filter((one) => one[field] === name));
+  const matches = [
+    items.filter((one) => one.name === name),
+    items.filter((one) => one.stack === name),
+    items.filter((one) => one.stack !== undefined && one.name === `${one.stack}-${name}`),
+  ];
   const tasks = matches.find((some) => some.length > 0) ?? [];
   const owners = tasks.map((one) => one.group ?? one.name);
   const paths = tasks.flatMap(({ hostPathBackups = [] }) => hostPathBackups.map(({ set }) => set));

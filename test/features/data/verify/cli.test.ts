@@ -32,8 +32,8 @@ const ANSWERS: Record<string, unknown> = {
   'GET /v1/volumes?task=nothing': new TaskOrgError('not_found', 'no task nothing'),
   'GET /v1/tasks?all=true': {
     items: [
-      { name: 'shop-db', stack: 'shop', service: 'db' },
-      { name: 'shop-worker', stack: 'shop', service: 'worker', group: 'shop-db' },
+      { name: 'shop-db', stack: 'shop' },
+      { name: 'shop-worker', stack: 'shop', group: 'shop-db' },
       { name: 'notes' },
     ],
   },

@@ -125,7 +125,8 @@ async function gapsOf(ctx: CopyContext, coverage: Coverage, saved: TaskSpec, vie
     if (!isReproducible(volume) && volume.name !== MEMBER_VOLUMES && needsBackup(spec, volume.path, volume.name))
       add(volume.path, await faultOfVolume(ctx, coverage, spec, volume, signal));
   for (const path of task && spec.group !== undefined ? dataLocation(state, task).leftBehind : [])
-    if (needsBackup(spec, path)) add(path, { problem: 'is a volume of its image, which is in no backup', next: MOUNT_VOLUME });
+    if (needsBackup(spec, path))
+      add(path, { problem: 'is a volume of its image, which is in no backup', next: MOUNT_VOLUME });
   for (const { from, path, name } of spec.volumes) {
     const folder = from === undefined ? undefined : taskNamed(state, from)?.spec;
     if (folder === undefined || !needsBackup(spec, path, name)) continue;

@@ -178,7 +178,10 @@ async function runOwnersCommand(runtime: Runtime, replica: DesiredReplica, signa
   const { exitCode, output } = await runInReplica(runtime, formatReplicaId(replica), command, read, signal);
   if (exitCode === 0) return;
   const how = signal.aborted ? 'did not end in time' : `exited with code ${exitCode}`;
-  throw new TaskOrgError('runtime_failed', [`the command of its label ${CHECK_LABEL} ${how}`, output.trim()].filter(Boolean).join(': '));
+  throw new TaskOrgError(
+    'runtime_failed',
+    [`the command of its label ${CHECK_LABEL} ${how}`, output.trim()].filter(Boolean).join(': '),
+  );
 }
 
 type End = Extract<RuntimeEvent, { type: 'exited' }>;
