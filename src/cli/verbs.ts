@@ -56,8 +56,8 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
     [
       'history',
-      'list the revisions of a task',
-      async () => (await import('#features/applications/rolling-updates/cli.ts')).historyCommand,
+      'list the points that a stack can go back to',
+      async () => (await import('#features/applications/stack-history/cli.ts')).historyCommand,
     ],
     [
       'rollback',

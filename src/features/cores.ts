@@ -33,6 +33,7 @@ import { jobFilesCore } from './compute/job-files/core.ts';
 import { jobsCore } from './compute/jobs/core.ts';
 import { chainsCore } from './compute/chains/core.ts';
 import { stackCopiesCore } from './applications/stack-copies/core.ts';
+import { stackHistoryCore } from './applications/stack-history/core.ts';
 import { stackUpdatesCore } from './applications/stack-updates/core.ts';
 import { strategiesCore } from './compute/strategies/core.ts';
 import { trashCore } from './data/trash/core.ts';
@@ -79,4 +80,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   containerFilesCore,
   sitesCore,
   lifecycleHooksCore,
+  stackHistoryCore,
 ];

@@ -9,6 +9,7 @@ import { type BackupService, createBackupService } from './data/backup/service.t
 import { createCapacityService } from './cluster/capacity/service.ts';
 import { createCodeRunService } from './compute/code-runs/service.ts';
 import { createChainService } from './compute/chains/service.ts';
+import { createStackHistoryService } from './applications/stack-history/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
 import {
   createCopyDataService,
@@ -169,6 +170,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     }),
     createComposeService(ctx, projectVolumes.transfers),
     createStackUpdateService(ctx, images.operations, projectVolumes.transfers, copies.tryUpdate),
+    createStackHistoryService(images, projectVolumes.transfers),
     createGitService(ctx, projectVolumes.transfers, STACK_LOOKUPS),
     copies,
     projectVolumes,

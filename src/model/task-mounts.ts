@@ -90,3 +90,9 @@ export function mountIssues(spec: TaskSpec): FieldIssue[] {
   if (onPartition !== 'stop') issues.push({ path: 'onPartition', message: 'expected stop: a group never runs twice' });
   return issues;
 }
+
+/** The volumes that would be empty if the task started from a backup with these parts. A seed fills its volume anyway. */
+export const volumesLacking = (spec: Pick<TaskSpec, 'group' | 'volumes'>, parts: readonly string[]): string[] =>
+  ownDataVolumes(spec).flatMap(({ name, seed }) =>
+    seed !== undefined || parts.includes(`volume/${name}`) ? [] : name,
+  );

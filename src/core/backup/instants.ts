@@ -19,6 +19,7 @@ import { putDataSet } from '../state/change.ts';
 import { defineCommand } from '../state/descriptors.ts';
 import { backupsBeingRestored } from '../state/replacement-record.ts';
 import { OK, refused } from '../state/results.ts';
+import { backupsOfEvents } from '../state/stack-events.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Which data sets take part in a stack's common instants, how often they do, and the record of an instant.
@@ -130,7 +131,7 @@ export const recordInstant = defineCommand({
     const isRunning = tasks.some((task) => task?.desired === 'running');
     for (const [i, set] of marked.entries()) {
       const policy = isRunning ? tasks[i]?.spec.backup : undefined;
-      const needed = backupsBeingRestored(state);
+      const needed = [...backupsBeingRestored(state), ...backupsOfEvents(state, tasks[i]?.spec.stack)];
       putDataSet(change, policy ? withoutExpiredInstants(withRetention(set, policy, needed), policy) : set);
     }
     return OK;

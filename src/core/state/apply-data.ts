@@ -33,6 +33,7 @@ import { backupsBeingRestored } from './replacement-record.ts';
 import { activeVolume, discardVolume, IN_PLACE_VERSION } from './replicated-volumes.ts';
 import { isTakenAtRest } from './resting-volumes.ts';
 import { OK, type Refusal, refused } from './results.ts';
+import { backupsOfEvents } from './stack-events.ts';
 import { taskNamed } from './task-named.ts';
 import { commitToTrash } from './trash.ts';
 import type { Change, ClusterState, CommandOf, TaskSlot } from './types.ts';
@@ -269,7 +270,8 @@ export function addNewest(
     ...(held?.cause === 'mismatch' && { held }),
   };
   const all = { ...others, backups: [...others.backups, { ...backup, ...kept }] };
-  const needed = [...backupsBeingRestored(change.state), ...formerlyHeld(all)];
+  const ofEvents = backupsOfEvents(change.state, ownerOf(change.state, known.id)?.task.spec.stack);
+  const needed = [...backupsBeingRestored(change.state), ...formerlyHeld(all), ...ofEvents];
   putDataSet(change, keep === undefined ? all : withRetention(all, keep, needed));
   return OK;
 }

@@ -36,6 +36,7 @@ import { dropPins } from './host-pins.ts';
 import { SHARED_VOLUMES_SINCE, whySharedTaskStays } from '#model/shared-volumes.ts';
 import type { EndCause } from '#model/cause.ts';
 import { endText } from '#model/released/causes.ts';
+import { addTaskEvent } from './stack-events.ts';
 import { causeField, newSlotState } from './causes.ts';
 
 // Applies the commands that submit, refuse, update, stop, start and remove tasks. They create and reset slots (a task's
@@ -182,6 +183,7 @@ export function taskUpdate(change: Change, { taskId, spec: proposed, basis }: Co
     addEvent(change, 'task.updated', spec.name, `task ${spec.name}: ${summary}`);
     return OK;
   }
+  addTaskEvent(change, before.spec, spec);
   const kept = before.slots
     .slice(0, spec.replicas)
     .map((s) => (before.desired === 'running' ? requeue(s, 'updated') : s));
@@ -261,6 +263,7 @@ export function taskDesire(change: Change, command: CommandOf<'task.desire'>, re
   const seeded = restart && seeds !== undefined ? withSeeds(before.spec, seeds) : before.spec;
   const spec = restart && repin?.image === seeded.image ? { ...seeded, imagePins: repin.pins } : seeded;
   const image = replacesImage(before.spec, spec) ? `, with the image ${describeVersions(currentPins(spec))}` : '';
+  addTaskEvent(change, before.spec, spec);
   const kept = restart && keepFiles && afterRestart(before);
   const started = { ...task, ...order, ...kept, ...completionOf(change, before), spec, desired, slots, specVersion };
   const after = replacesImage(before.spec, spec) ? withoutCompletion(started) : started;
@@ -298,6 +301,7 @@ export function taskRemove(change: Change, command: CommandOf<'task.remove'>, ca
   if (stays !== undefined && clusterSupports(change.state, SHARED_VOLUMES_SINCE)) return refused('refused', stays);
   const isInUse = change.isChecked ? undefined : whyFoldersStay(change.state, [before]);
   if (isInUse !== undefined) return refused('refused', isInUse);
+  addTaskEvent(change, before.spec, undefined);
   const { name } = before.spec;
   const hasData = (): boolean => before.spec.backup !== undefined || dataSetsOf(change.state, name).length > 0;
   if (data && trash && hasData())

@@ -65,7 +65,7 @@ describe.concurrent('the trash', () => {
     const manual = await shop.backUp('db');
     const deleted = await ok('compose -p shop down -v');
     expect((await run('backup ls shop-db')).code).toBe(1);
-    expect((await run('restore shop --at now -y')).stderr).toContain('task-org restore shop --trash');
+    expect(await ok('restore shop --at now --dry-run')).toContain('from the trash');
 
     await shop.up({ web: 'a' });
     expect(await shop.found('web')).toEqual(['a=']);

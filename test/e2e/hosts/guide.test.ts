@@ -21,7 +21,7 @@ const FLUSHED = /install\.sh|git push/;
 const PASTED = {
   TOKEN: /torg1_\S+/,
   KEY: /^ssh-ed25519 .+/m,
-  WHEN: /^[\d-]+ [\d:.]+$/m,
+  POINT: /(?<=back to them: .* --at )p\w+/,
   COPY: /shop-copy-\w+/,
 };
 const PROGRAMS = [
@@ -111,7 +111,15 @@ it.skipIf(lacks('lab', 'volumes', 'postgres', REGISTRY_NEEDS, ...GIT_NEEDS, ...P
     // An edit of the guide must not take a promise of the README out of this test.
     expect([reader.notes.length, reader.orders.length]).toEqual([3, 4]);
     expect(steps.map(({ kind }) => kind)).toContain('pull-plug');
-    const promises = ['adopt', 'compose update', 'git sync', 'restore web:', 'restore shop --at', '--trash', 'eject'];
+    const promises = [
+      'adopt',
+      'compose update',
+      'git sync',
+      'restore web:',
+      'restore shop --at POINT',
+      'restore shop --at now',
+      'eject',
+    ];
     expect(promises.filter((part) => !reader.judged.some((command) => command.includes(part)))).toEqual([]);
     expect(
       steps.filter((step) => step.kind === 'command' && step.command.startsWith('task-org try shop --at')),

@@ -2,6 +2,7 @@ import type { FeatureCore } from '#core/peer/feature.ts';
 import { keepStackSecrets, removeStackSecrets } from '#features/applications/secrets/core.ts';
 import { removeSeeds } from '#features/data/project-volumes/core.ts';
 import { adoptions } from '#core/state/adoptions.ts';
+import { stackEvents, stackEventSpecs } from '#core/state/stack-events.ts';
 import { volumeHolds } from '#core/state/volume-holds.ts';
 import { claimStart, createOneOff, oneOffController, oneOffHook, oneOffStarts } from './core/one-offs.ts';
 import { claimOneShotStart, oneShotHook, oneShotStarts } from './core/one-shots.ts';
@@ -16,14 +17,24 @@ import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask }
 
 export { checkDeployment, DeployBody, deploymentCommands, deployStack, dropStagedParts } from './core/commands.ts';
 export { removeStack } from './core/removal.ts';
-export { presentRevision, reservedFiles, revisionsOf } from './core/revisions.ts';
+export { presentRevision, recordEvent, reservedFiles, revisionsOf } from './core/revisions.ts';
 export { withMachines } from './core/machine-ties.ts';
 export { sharedFolders, stacksUsing } from './core/shared-folders.ts';
 export { holdersVersion } from './core/adoption.ts';
 export { checkFeatures, draftTask, type PlanStep, planDeployment } from './core/plan.ts';
 
 export const composeCore: FeatureCore = {
-  records: [stacks, stagedParts, globalTasks, adoptions, revisions, fileParts, reservedFiles],
+  records: [
+    stacks,
+    stagedParts,
+    globalTasks,
+    adoptions,
+    revisions,
+    fileParts,
+    reservedFiles,
+    stackEvents,
+    stackEventSpecs,
+  ],
   commands: [stagePart, deployStack, removeStack, removeServiceData, resizeGlobalTask, stageFiles, importRevision],
   afterApply: indexGlobalTasks,
   controllers: [globalModeController, followersController],

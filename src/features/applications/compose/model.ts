@@ -16,7 +16,7 @@ export const STACK_LIMITS = {
   dataOwners: 1000,
   /** Volumes whose present holder is remembered. */
   movedVolumes: 256,
-  /** Revisions that are kept with their files. */
+  /** Revisions that are kept with their files, besides those that the stack's history names. */
   revisions: 10,
 } as const;
 

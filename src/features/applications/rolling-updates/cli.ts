@@ -1,9 +1,11 @@
 import type { Command } from 'commander';
-import { TaskOrgError } from '#model/errors.ts';
+import type { ApiClient } from '#client/api-client.ts';
+import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { escapeLine } from '#model/terminal-text.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import type { TaskView } from '#services/api/schemas.ts';
-import { clientAction, examples, listOptions, whole } from '#terminal/command.ts';
+import { clientAction, examples, whole } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '#terminal/output.ts';
 import { awaitData, noteCost, noteUndo } from '#terminal/replaced-data.ts';
@@ -53,16 +55,15 @@ const COLUMNS: readonly Column<RevisionView>[] = [
   { title: 'MESSAGE', value: (one) => one.message, width: MESSAGE_WIDTH },
 ];
 
-export function historyCommand(program: Command): void {
-  const command = listOptions(program.command('history <task>').description('list the revisions of a task'));
-  command.addHelpText('after', examples('task-org history web', 'task-org history web --format json'));
-  clientAction(command, async (client, task: string, options: ListOptions) => {
-    const listing = await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`);
-    printList(listing, COLUMNS, (one) => String(one.revision), options);
-    // The table cuts it short, and it may end with what to do next.
-    const latest = listing.items.at(-1);
-    if (latest !== undefined && latest.message.length > MESSAGE_WIDTH) note(escapeLine(latest.message));
-  });
+/** Returns false if there is no such task. */
+export async function showTaskHistory(client: ApiClient, task: string, options: ListOptions): Promise<boolean> {
+  const listing = await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`).catch(ignoreNotFound);
+  if (listing === undefined) return false;
+  printList(listing, COLUMNS, (one) => String(one.revision), options);
+  // The table cuts it short, and it may end with what to do next.
+  const latest = listing.items.at(-1);
+  if (latest !== undefined && latest.message.length > MESSAGE_WIDTH) note(escapeLine(latest.message));
+  return true;
 }
 
 interface RollbackOptions {
@@ -78,7 +79,7 @@ export function rollbackCommand(program: Command): void {
     .command('rollback <task>')
     .description('return a task to an earlier revision')
     .option('--to <revision>', 'which one (default: the last that was rolled out completely)', whole(1))
-    .option('--with-data', 'also restore its data from before the update; newer data is kept as a branch')
+    .option('--with-data', 'also restore its data from before the update; newer data becomes an undo point')
     .addOption(verifyOption('with --with-data: '))
     .option('-y, --yes', 'do not ask before restoring data')
     .option('-d, --detach', 'do not wait for the rollout');
@@ -99,7 +100,7 @@ export function rollbackCommand(program: Command): void {
     });
     if (!changed) return print(`${task} already has the settings of revision ${revision}`);
     if (!detach && !withData) await waitForUpdate(client, task, Number.POSITIVE_INFINITY);
-    if (withData) note('newer data is kept as a branch: see task-org volume branches');
+    if (withData) note(`newer data is kept as ${UNDO_POINT_TEXT}`);
     if (items !== undefined) noteUndo({ items, ...rest });
     const hasData = withData && !detach && (await awaitData(client, items ?? []));
     if (withData && !detach && !hasData && (await client.get<TaskView>(pathOf(task))).desired === 'running')

@@ -5,7 +5,7 @@ import { rolloutController } from './core/controller.ts';
 import { rolloutHook } from './core/transitions.ts';
 import { rolloutOperations } from './core/operations.ts';
 
-export { markRevisionFailed, revertImage } from './core/commands.ts';
+export { markRevisionFailed, revertedSpec, revertImage } from './core/commands.ts';
 export { isServing } from './core/controller.ts';
 export { lacksRoomForBranches, noteOtherVersion, uncoveredPaths, writesData } from './core/data-risk.ts';
 export { databasesOf, reachableData, usesExternalData } from './core/reachable-data.ts';

@@ -11,11 +11,11 @@ import { MAX_UPDATE_MS } from '#model/update-policy.ts';
 import { schemeAt } from '#model/web-ports.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { age, type Column, type Listing, note, print, printError, printList } from '#terminal/output.ts';
-import { readPointInTime } from '#terminal/point-in-time.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '#terminal/schedule-options.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import { checkTask, setsOfTask } from './check-task.ts';
+import { readPoint } from '#features/applications/stack-history/cli.ts';
 import { COPY_DEFAULTS, COPY_LIMITS, type DataChoice } from './model.ts';
 import type { ChecksView, CopyRequest, CopyView, FailureLogView } from './schemas.ts';
 import { describeCheck } from './core/text.ts';
@@ -94,7 +94,7 @@ async function follow<T>(
 async function choiceOf({ at, backup, offsite, from, on }: Options): Promise<DataChoice & { node?: string }> {
   const target = from ?? offsite;
   return {
-    ...(at !== undefined && { atMs: Math.round(await readPointInTime(at)) }),
+    ...(at !== undefined && (await readPoint(at))),
     ...(backup !== undefined && { backups: backup.split(',') }),
     ...(target !== undefined && { offsite: target }),
     ...(on !== undefined && { node: on }),

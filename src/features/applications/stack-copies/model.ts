@@ -5,6 +5,7 @@ import { ChunkIdSchema, Closed, DataSetIdSchema, NodeIdSchema, Null, Str, Whole 
 import { COPIES_VERSION as since, CopyNotes, TrialResult } from '#model/task-copy.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
 import { StackName } from '#features/applications/compose/model.ts';
+import { PointId } from '#features/applications/stack-history/schemas.ts';
 
 export const COPY_LIMITS = {
   /** In the whole cluster, at one time. */
@@ -88,6 +89,7 @@ export const stackCopies = defineRecord({ prefix: 'stack-copy', schema: StackCop
 
 /** Which data a copy starts from. Without any field, the newest backups in the cluster. */
 export const DataChoice = Closed({
+  point: Type.Optional(PointId),
   atMs: Type.Optional(Type.Integer({ minimum: 0, description: 'the last backups up to this time, in epoch ms' })),
   backups: Type.Optional(
     Type.Array(Str(128), { minItems: 1, maxItems: COPY_LIMITS.snapshots, description: 'ids of backups or branches' }),

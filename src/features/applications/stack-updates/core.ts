@@ -16,8 +16,9 @@ import { updateOperations } from './core/operations.ts';
 export { beginEdit } from './core/commands.ts';
 export { isHealthy, problemOf, reportOf } from './core/health.ts';
 export { pauseWarnings } from './core/pause-warnings.ts';
-export { isStopped, pausedUpdate, servicesOf } from './core/plan.ts';
+export { isStopped, pausedUpdate, servicesOf, stackVersion } from './core/plan.ts';
 export { dataElsewhere } from './core/reach.ts';
+export { markFailed, withHold } from './core/transitions.ts';
 export { abandonTrial } from './core/trials.ts';
 export { adviseAfter, describeCommit, describeUpdate } from './core/text.ts';
 

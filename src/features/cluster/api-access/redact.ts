@@ -64,6 +64,8 @@ export const FIELD_RULES: Readonly<Record<string, (text: string, owner: Fields) 
   // Those of an off-site target may quote a backup's error.
   cause: unlessOfTarget,
   remedy: unlessOfTarget,
+  // That of a stack's point has only names, images and the subject of a commit.
+  description: (text, { dataAt }) => (dataAt === undefined ? HIDDEN : text),
   // The path of a URL can be a password.
   'check.path': () => HIDDEN,
   'domains.path': () => HIDDEN,

@@ -166,6 +166,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name': READ_STACK,
   'GET /v1/stacks/:name/adoption': READ_STACK,
   'GET /v1/stacks/:name/binds': READ_STACK,
+  'GET /v1/stacks/:name/history': READ_STACK,
   'GET /v1/stacks/:name/identity': READ_STACK,
   'GET /v1/stacks/:name/imported-binds': READ_STACK,
   'GET /v1/stacks/:name/logs': READ_STACK,

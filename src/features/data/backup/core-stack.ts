@@ -21,11 +21,13 @@ export function choiceRefusal(state: ClusterState, set: DataSetId, root: ChunkId
   return undefined;
 }
 
+export const BackupChoices = Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema }), { maxItems: 256 });
+
 /** `backup.choose` for several data sets: all of them or none. */
 export const chooseBackups = defineCommand({
   name: 'backup.choose-all',
   since: CHOOSE_ALL_VERSION,
-  schema: Closed({ choices: Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema }), { maxItems: 256 }) }),
+  schema: Closed({ choices: BackupChoices }),
   apply: (change, { choices }) => {
     const { state, by, at } = change;
     if (new Set(choices.map(({ set }) => set)).size < choices.length)

@@ -32,6 +32,7 @@ export const StackBackup = Type.Object({
   changing: Type.Array(Type.String(), {
     description: 'data sets that may have been written meanwhile; with at most one, all backups show the same instant',
   }),
+  point: Type.Optional(Type.String({ description: "their point in the stack's history, if they show one instant" })),
   windowMs: Type.Number({ description: 'all snapshots were taken within this time' }),
   warnings,
 });

@@ -43,6 +43,7 @@ import { runPrefetches } from './service/prefetch.ts';
 import { moveForShutdown } from './service/shutdown.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
+export { expectMountedVolumes } from './routes/restore-slot.ts';
 export { backUpSlot, pinBackup } from './routes/backup-now.ts';
 export { refreshNewest } from './routes/files.ts';
 export { importIntoSlot } from './routes/import-slot.ts';

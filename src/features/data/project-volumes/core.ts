@@ -4,6 +4,7 @@ import { addEvent, deleteDataSet, putDataSet } from '#core/state/change.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
+import { stackEventSpecs } from '#core/state/stack-events.ts';
 import { withBranch } from '#core/state/undo-points.ts';
 import { type BranchRecord, dataSetOf, type DataSetRecord, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -23,7 +24,7 @@ import {
 } from './core/edits.ts';
 import { releaseShipped, shippedController } from './core/shipped.ts';
 
-export { presentSeed, SETTLED_MS, withEdits } from './core/edits.ts';
+export { discardEditsOf, presentSeed, SETTLED_MS, withEdits } from './core/edits.ts';
 export { shippedRefusal, storedShippedSeeds } from './core/shipped.ts';
 export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './core/transfer.ts';
 
@@ -105,7 +106,8 @@ export const removeSeeds = defineCommand({
 });
 
 function pruneSeeds(change: Change, prefix: string, keep: number): void {
-  const names = specsInUse(change.state).flatMap((spec) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
+  const specs = [...specsInUse(change.state), ...stackEventSpecs.all(change.state).values()];
+  const names = specs.flatMap((spec) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
   const used = new Set([...names, ...seedsOfEdits(change.state, names)].map((name) => dataSetOf(name, 0)));
   const sets = seedSets(change.state, prefix);
   // The largest version may be the last copy of a library that a client of an earlier release replaced by an empty directory.

@@ -14,18 +14,18 @@ import { restoreOnePath } from './cli/path.ts';
 import { type Flags, readRequest } from './cli/request.ts';
 
 const NOTES = `
+A stack goes back with its Compose files, its images and its data. Its present
+state becomes a point of its history, and the output has the command that
+undoes the restore. Files that were added to a folder stay, unless you pass
+--delete.
+
 Without --at or --backup it changes nothing and lists the choices, except that
 it offers the last version of a path that is missing. Without a name it lists
 what has backups.
 
-No restore loses a file that was added since. In a folder such files stay,
-unless you pass --delete. A whole task or stack goes back exactly, and its
-present data is set aside. The output has the command that undoes a restore.
-
-To undo a removal:          task-org restore NAME --trash
+To see a stack's points:    task-org history STACK
+To look at one first:       task-org try STACK --at WHEN
 To find a deleted file:     task-org volume files TASK --deleted
-To copy out an old file:    task-org volume cp --help
-To undo an update:          task-org compose update --rollback --with-data
 If every machine is gone:   task-org cluster restore --help`;
 
 function addOptions(command: Command): void {
@@ -33,7 +33,7 @@ function addOptions(command: Command): void {
   command
     .option(
       '--at <when>',
-      'the last backup up to an age (2h), a time (2026-05-31T08:00, local unless it has a zone), the end of a date, yesterday or now',
+      'a point of task-org history, an age (2h), a time (2026-05-31T08:00, local unless it has a zone), the end of a date, yesterday or now',
     )
     .addOption(
       option('--backup <id>', 'a backup, a branch or TARGET@TIME; for a stack, ids separated by commas', 'offsite'),
@@ -47,6 +47,13 @@ function addOptions(command: Command): void {
       ).conflicts(['at', 'backup', 'offsite', 'from', 'delete', 'verify']),
     )
     .option('--stack <name>', 'a Compose project, if a task has the same name')
+    .addOption(
+      new Option('--data-only', 'for a stack: keep its present files and images').conflicts([
+        'offsite',
+        'from',
+        'trash',
+      ]),
+    )
     .option('--mix-times', "for a stack: each service's own last backup up to --at, instead of a common instant")
     .option('--delete', "also delete a folder's entries that were added since")
     .option('--whole-database', 'if the path touches a database, restore all files of that database')
@@ -67,15 +74,15 @@ export function restoreCommand(program: Command, loadRestores: () => Promise<Fea
   const command = program
     .command('restore')
     .usage('[options] [TASK:PATH | TASK | STACK]')
-    .description('get back a file, a folder, a task or a stack, from a backup, a branch or off-site')
+    .description('take a stack, a task, a folder or a file back to an earlier state')
     .argument('[task]', "TASK:PATH, a task, TASK.SLOT, or a stack; in a project's folder also a service");
   addOptions(command);
   const lines = examples(
+    'task-org restore shop --at yesterday          # a stack, also after down -v',
+    'task-org restore shop                         # lists its points',
     'task-org restore photos:/data/cat.jpg         # a deleted file',
     'task-org restore wiki:/data/pages --at 2h     # a folder',
-    "task-org restore db                           # lists db's backups",
-    'task-org restore db --at yesterday            # all its data',
-    'task-org restore shop --trash                 # after down -v',
+    'task-org restore db --at 10m                  # the data of one task',
     'task-org restore shop --offsite --at now      # a stack, even a removed one',
   );
   command.addHelpText('after', `${NOTES}\n${lines}`);

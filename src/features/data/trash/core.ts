@@ -3,6 +3,8 @@ import type { FeatureCore } from '#core/peer/feature.ts';
 import { dropTrash, TRASH_LIMITS, trashEntries } from '#core/state/trash.ts';
 import { recallBackup, restoreFromTrash } from './core/restore.ts';
 
+export { withEntry } from './core/restore.ts';
+
 export const trashExpiry = expiryController({
   name: 'trash-expiry',
   keepMs: TRASH_LIMITS.keepMs,

@@ -54,7 +54,7 @@ function trashRoutes(app: Routes, api: ApiContext): void {
       params,
       querystring: fields({ dryRun: flag('only check it, and say what it would replace') }),
     }),
-    ({ params: { id }, query }) => restore(api, id, query.dryRun === true),
+    ({ params: { id }, query }) => restoreTrashEntry(api, id, query.dryRun === true),
   );
   app.post(
     '/trash/:id/backups/:backup',
@@ -118,7 +118,7 @@ function viewTrash({ events }: ClusterState, entry: Trashed): TrashView {
   };
 }
 
-async function restore(api: ApiContext, id: string, isDryRun: boolean): Promise<TrashRestore> {
+export async function restoreTrashEntry(api: ApiContext, id: string, isDryRun: boolean): Promise<TrashRestore> {
   const entry = await expectTrashed(api, id);
   const state = api.driver.peer.state();
   const { kind, name } = entry;

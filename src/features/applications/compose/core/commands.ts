@@ -31,7 +31,7 @@ import {
   stagedParts,
 } from '../model.ts';
 import { AdoptionStep, adoptionRefusal, applyAdoption, completedUnderDocker, markFinished } from './adoption.ts';
-import { addRevision, closeRevision, presentRevision, revisionRefusal } from './revisions.ts';
+import { addRevision, closeRevision, presentRevision, recordEvent, revisionRefusal } from './revisions.ts';
 import { dataOwnersAfter } from './removal.ts';
 import { enforcesNetworks } from './stack-networks.ts';
 import { type Deployment, hasExitedReplicas, type PlanStep, planDeployment } from './plan.ts';
@@ -118,6 +118,10 @@ export const deployStack = defineCommand({
     if (!plan.ok) return plan;
     dropStagedParts(change, body);
     closeRevision(change, name);
+    // The steps of an adoption are no versions of the stack, and a controller's deployment has no revision.
+    const changesTasks = plan.steps.some(({ action }) => ['create', 'update', 'remove'].includes(action));
+    if (changesTasks && adoption === undefined && body.revision !== undefined)
+      recordEvent(change, name, { kind: 'deployment' });
     if (transfer !== undefined) applyTransfer(change, transfer);
     if (adoption !== undefined) applyAdoption(change, name, adoption, plan.specs);
     const enforces = enforcesNetworks(change.state, name);

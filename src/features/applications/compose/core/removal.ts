@@ -23,7 +23,7 @@ import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts'
 import type { TaskRecord } from '#model/records.ts';
 import { SeedPrefix } from '#features/data/project-volumes/core.ts';
 import { STACK_LIMITS, StackName, stacks, stackTasks } from '../model.ts';
-import { closeRevision, dropRevisions, revisionsOf } from './revisions.ts';
+import { closeRevision, dropRevisions, recordEvent, revisionsOf } from './revisions.ts';
 
 // Removes a stack, with all, some or none of its data.
 
@@ -71,6 +71,8 @@ export const removeStack = defineCommand({
     const outdated = trash?.sets.find((one) => isOutdated(state, one));
     if (outdated !== undefined) return refused('stale', `${outdated.set} has changed meanwhile; try again`);
     const exists = record !== undefined || tasks.length > 0 || revisionsOf(state, name).length > 0;
+    if (tasks.length > 0 && revisionsOf(state, name).length > 0 && whyNotRunnable(state, name) === undefined)
+      recordEvent(change, name, { kind: 'deletion' });
     if (trash !== undefined && exists && (data || trash.sets.length > 0))
       openEntry(change, { name, data, trash }, tasks);
     if (data) adoptions.delete(change, name);

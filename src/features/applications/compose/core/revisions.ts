@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { definitionVersion } from '#core/state/definition-version.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
+import { addStackEvent, deleteStackEvents, type EventDraft, eventsOf } from '#core/state/stack-events.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { ImagePins } from '#model/image-pin.ts';
@@ -121,11 +122,16 @@ function add(change: Change, record: RevisionRecord): void {
   const all = revisionsOf(change.state, record.stack);
   // The newest revision with files is kept, however many deployments without files follow it.
   const kept = all.find(({ files }) => files);
+  const inHistory = eventsOf(change.state, record.stack).map(({ revision }) => revision);
   prune(
     change,
-    all.slice(STACK_LIMITS.revisions).filter((one) => one !== kept),
+    all.slice(STACK_LIMITS.revisions).filter((one) => one !== kept && !inHistory.includes(one.revision)),
   );
 }
+
+/** Adds the stack's present state to its history. Call this before the tasks change. */
+export const recordEvent = (change: Change, stack: string, about: Pick<EventDraft, 'kind' | 'note'>): void =>
+  addStackEvent(change, stack, { ...about, revision: presentRevision(change.state, stack) });
 
 /** Records a new revision. Call this after the tasks have changed. */
 export function addRevision(change: Change, stack: string, revision: number, step: RevisionStep): void {
@@ -140,7 +146,9 @@ export function dropRevisions(change: Change, name: string, withData: boolean): 
   const removed = new Set(all.flatMap(({ stack }) => (stack === name || stacks.get(change.state, stack) ? [] : stack)));
   const of = (names: readonly string[]): RevisionRecord[] => all.filter(({ stack }) => names.includes(stack));
   const [oldest, own] = [[...removed].slice(REMOVED_STACKS_KEPT - 1), withData ? [name] : []];
-  // Only this stack's files belong in its entry of the trash.
+  // Only this stack's files and history belong in its entry of the trash.
+  for (const stack of oldest) deleteStackEvents({ ...change, trash: undefined }, stack);
+  for (const stack of own) deleteStackEvents(change, stack);
   if (change.trash !== undefined) prune({ ...change, trash: undefined }, of(oldest));
   prune(change, of(change.trash === undefined ? [...oldest, ...own] : own));
 }

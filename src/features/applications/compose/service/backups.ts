@@ -1,16 +1,18 @@
-import { commonInstants } from '#core/backup/instants.ts';
+import { commonInstants, recordInstant } from '#core/backup/instants.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
-import { type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
+import { eventsOf, pointId, STACK_EVENTS_VERSION } from '#core/state/stack-events.ts';
+import { type BackupRecord, type ChunkId, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import type { NodeId } from '#model/ids.ts';
+import { MAX_INSTANT_SETS } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
 import { isActive } from '#model/records.ts';
 import { writtenShares } from '#model/shares.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
-import { type ApiContext, expectOk, metaOf, settleAll } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf, settleAll } from '#services/api/context.ts';
 import { expectNoCopy } from '#services/api/expect-no-copy.ts';
 import { saveLastWrites } from '#services/api/last-writes.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
@@ -23,9 +25,9 @@ import { nodeName } from '#services/api/views.ts';
 import { requireSaved } from '#services/saved-volume.ts';
 import { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from '#features/data/backup/core.ts';
 import { StackBackup, StackHistory, StackRestoreRequest } from '#features/data/backup/schemas.ts';
-import { backUpSlot, pinBackup } from '#features/data/backup/service.ts';
+import { backUpSlot, expectMountedVolumes, pinBackup } from '#features/data/backup/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
+import { dataOwnersOf, stackTasks } from '../model.ts';
 import { stopWavesKeepingEnded } from '../core/start-plan.ts';
 import { StackParams as params } from '../schemas.ts';
 import { findStack } from './lifecycle.ts';
@@ -65,7 +67,7 @@ export function stackBackupRoutes(app: Routes, api: ApiContext, partsIn: PartsIn
     '/stacks/:name/restore',
     route(
       'operator',
-      'Stop a stack, restore all its data sets or none, and start it again; the current data is kept as branches',
+      'Restore only the data of a stack, for all data sets or none; the present data becomes an undo point',
       ReplacedData,
       { params, body: StackRestoreRequest },
     ),
@@ -116,6 +118,23 @@ async function dataOf(api: ApiContext, name: string) {
   return { tasks, slots, warnings };
 }
 
+/** Data that has not changed keeps its old backup, so only an instant says which definition of the stack the owner has saved. */
+async function markPoint(api: ApiContext, name: string, taken: readonly BackupView[]): Promise<string | undefined> {
+  const { state } = api.driver.peer;
+  if (!clusterSupports(state(), STACK_EVENTS_VERSION) || taken.length > MAX_INSTANT_SETS) return undefined;
+  const backups = taken.map(({ set, id }) => ({ set: set as DataSetId, root: id as ChunkId }));
+  const find = () =>
+    commonInstants(backups.map(({ set }) => state().dataSets.get(set))).findLast(
+      ({ at, isManual, roots }) =>
+        isManual && at > (eventsOf(state(), name).at(-1)?.at ?? 0) && backups.every(({ root }, i) => root === roots[i]),
+    );
+  const meta = metaOf(api);
+  if (find() === undefined)
+    await commitAndApply(api, `stack ${name}`, recordInstant.create(meta, { at: meta.at, backups, isManual: true }));
+  const instant = find();
+  return instant && pointId(name, instant.index);
+}
+
 /** Without a common instant, each data set is still backed up, and all that run count as `changing`. */
 async function backUpStack(api: ApiContext, name: string): Promise<StackBackup> {
   const { peer } = api.driver;
@@ -151,37 +170,40 @@ async function backUpStack(api: ApiContext, name: string): Promise<StackBackup> 
       return viewBackups(peer, findSlot(peer, id)).filter((backup) => backup.id === root);
     }),
   );
+  const backups = items.flat().sort((a, b) => a.set.localeCompare(b.set));
+  const changing = at === undefined ? running.map(({ id }) => id) : [];
+  const point = changing.length <= 1 ? await markPoint(api, name, backups) : undefined;
   return {
-    items: items.flat().sort((a, b) => a.set.localeCompare(b.set)),
-    changing: at === undefined ? running.map(({ id }) => id) : [],
+    items: backups,
+    changing,
+    ...(point && { point }),
     windowMs: Math.ceil(api.clock.mono() - begunAt),
     warnings,
   };
 }
 
-/** A backup from before a volume moved into a data set lacks that volume, so restoring it would empty the volume. */
-async function expectMovedVolumes(
+/** Throws refused unless the data set can continue from that backup now. */
+export function expectRestorable(
   { driver: { peer } }: ApiContext,
   name: string,
-  slot: SlotData,
-  root: string | undefined,
-  partsIn: PartsIn,
-): Promise<void> {
-  const moved = Object.entries(stacks.get(peer.state(), name)?.volumeHolders ?? {}).flatMap(([volume, task]) =>
-    dataSetOf(task, 0) === slot.id ? volume : [],
-  );
-  if (moved.length === 0) return;
-  const signal = AbortSignal.timeout(LIMITS.dataWorkMs);
-  const [then, now] = [await partsIn(findBackup(slot, root), signal), await partsIn(newestBackup(slot.set), signal)];
-  const missing = moved.find((volume) => now.includes(`volume/${volume}`) && !then.includes(`volume/${volume}`));
-  if (missing !== undefined)
-    throw new TaskOrgError(
-      'refused',
-      `stack ${name} was not changed: the backup of ${slot.id} is from before the volume ${missing} moved there`,
-      { hint: 'choose a later time, or restore each former holder with task-org restore TASK --backup ID' },
+  set: DataSetId,
+  { root, holders }: BackupRecord,
+): void {
+  if (!holders.some(isThere(peer)))
+    throw notChanged(
+      name,
+      `no machine that holds the backup of ${set} is up`,
+      `start one of ${holders.map((id) => nodeName(peer, id)).join(', ')}`,
     );
+  // The final backup of a running replica becomes a branch too.
+  const problem = choiceRefusal(peer.state(), set, root, machineOf(findSlot(peer, set)) === undefined ? 0 : 1);
+  if (problem !== undefined) throw notChanged(name, problem.reason, `task-org backup ls ${set}`);
 }
 
+const notChanged = (name: string, why: string, hint: string): TaskOrgError =>
+  new TaskOrgError('refused', `stack ${name} was not changed: ${why}`, { hint });
+
+/** Restores only the data. */
 async function restoreStack(
   api: ApiContext,
   name: string,
@@ -190,27 +212,22 @@ async function restoreStack(
 ): Promise<ReplacedData> {
   const { peer } = api.driver;
   const { tasks, slots } = await dataOf(api, name);
-  const refusal = (why: string, hint: string) =>
-    new TaskOrgError('refused', `stack ${name} was not changed: ${why}`, { hint });
   if (!clusterSupports(peer.state(), CHOOSE_ALL_VERSION))
-    throw refusal('some machines run an older release', 'upgrade them, or restore each task on its own');
+    throw notChanged(name, 'some machines run an older release', 'upgrade them, or restore each task on its own');
   expectStoppable(tasks);
   if (backups.length !== slots.length || !slots.every(({ id }) => backups.some(({ set }) => set === id)))
-    throw refusal(`expected one backup for each of ${slots.map(({ id }) => id).join(', ')}`, 'run the command again');
-  const choices = slots.map((slot) => {
-    const { root, holders } = findBackup(slot, backups.find(({ set }) => set === slot.id)?.backup);
-    if (!holders.some(isThere(peer)))
-      throw refusal(
-        `no machine that holds the backup of ${slot.id} is up`,
-        `start one of ${holders.map((id) => nodeName(peer, id)).join(', ')}`,
-      );
-    // The final backup of a running replica becomes a branch too.
-    const problem = choiceRefusal(peer.state(), slot.id, root, machineOf(slot) === undefined ? 0 : 1);
-    if (problem !== undefined) throw refusal(problem.reason, `task-org backup ls ${slot.id}`);
-    return { set: slot.id, root };
-  });
-  for (const slot of slots)
-    await expectMovedVolumes(api, name, slot, choices.find(({ set }) => set === slot.id)?.root, partsIn);
+    throw notChanged(
+      name,
+      `expected one backup for each of ${slots.map(({ id }) => id).join(', ')}`,
+      'run the command again',
+    );
+  const choices: { set: DataSetId; root: ChunkId }[] = [];
+  for (const slot of slots) {
+    const backup = findBackup(slot, backups.find(({ set }) => set === slot.id)?.backup);
+    expectRestorable(api, name, slot.id, backup);
+    await expectMountedVolumes(slot, backup, (one) => partsIn(one, AbortSignal.timeout(LIMITS.dataWorkMs)));
+    choices.push({ set: slot.id, root: backup.root });
+  }
   const instants = commonInstants(slots.map(({ set }) => set));
   return await replaceData(api, {
     what: `restore of stack ${name}`,

@@ -47,7 +47,7 @@ export const noFiles = (name: string, revision?: number): TaskOrgError =>
     'not_found',
     `the cluster has no files of stack ${name}${revision ? `, revision ${revision}` : ''}`,
     {
-      hint: 'check the name with task-org compose ls; task-org up stores the files, and the last 10 revisions are kept',
+      hint: 'check the name with task-org compose ls; task-org up stores the files, and task-org history lists how far back they are kept',
     },
   );
 

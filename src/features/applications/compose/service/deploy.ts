@@ -38,6 +38,7 @@ import { withJoinedDockerNetworks } from './docker-networks.ts';
 import { withImportedImageVolumes } from './imported-volumes.ts';
 import { stacks, stacksWithData, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
+import { backUpBeforeDeployment } from './back-up-first.ts';
 import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { joinProblem } from './joined-container.ts';
@@ -193,6 +194,7 @@ export async function deploy(
       ).map((command, i, all) =>
         replacement && i === all.length - 1 ? { ...command, commits: [replacement] } : command,
       );
+    if (!isGuarded && request.adoption === undefined) await backUpBeforeDeployment(api, name, plan.steps);
     const removed = isGuarded ? [] : before.filter(({ spec }) => remove.includes(spec.name));
     const change = { stack: name, removed, regrouping, isRename: rename !== undefined && !isGuarded };
     warnings.push(...(await commitDeployment(api, volumes, change, commands)));

@@ -21,7 +21,7 @@ import {
   StackIdentity,
   StoredProject,
 } from '../files-schemas.ts';
-import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
+import { stacks, stackTasks } from '../model.ts';
 import { ComposeText, FilesDeployed, StackParams as params } from '../schemas.ts';
 import { deployFiles, deployText, type FilesContext, noFiles } from './deploy-files.ts';
 import { knownVolumes, unprotectedVolumes } from './stack-data.ts';
@@ -181,7 +181,7 @@ function listRevisions(api: ApiContext, name: string): RevisionList {
   if (revision > (items[0]?.revision ?? 0)) items.unshift({ revision, at, by: '', origin: 'api', hasFiles: false });
   const edit = findStored(api, name)?.project.edit;
   return {
-    items: items.slice(0, STACK_LIMITS.revisions),
+    items,
     keepsFiles: clusterSupports(state, REVISIONS_VERSION),
     ...(edit && { edit: { revision: edit.revision, at: edit.at, by: edit.by } }),
   };

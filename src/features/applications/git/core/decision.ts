@@ -1,4 +1,5 @@
 import { digestOf } from '#core/state/stable.ts';
+import { eventsOf } from '#core/state/stack-events.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { pausedUpdate } from '#features/applications/stack-updates/core.ts';
 import { type Deployed, fitted, GIT_LIMITS, type Link } from '../model.ts';
@@ -41,6 +42,15 @@ export type Decision =
   | { readonly action: 'refuse'; readonly reason: string }
   | { readonly action: 'deploy' };
 
+function describeDrift(state: ClusterState, stack: string): string {
+  const last = eventsOf(state, stack).at(-1);
+  const what =
+    last?.kind === 'restore'
+      ? `it was taken back to ${last.note}, and git's files would undo that`
+      : `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit`;
+  return `${what}; to keep it, commit the files of task-org compose -p ${stack} checkout DIR`;
+}
+
 /** These stand in the way even if no task would change. */
 function questionsAboutFiles(state: ClusterState, stack: string, link: Link, found: Comparison): (string | false)[] {
   const { deployed } = link;
@@ -51,9 +61,7 @@ function questionsAboutFiles(state: ClusterState, stack: string, link: Link, fou
     !link.isClaimed &&
       (link.existed ?? hasServices(state, stack)) &&
       `the cluster has a stack ${stack} that did not come from git; once it is linked, whoever can push can change it and read its secrets`,
-    found.isDrifted &&
-      (found.changesTasks || deployed?.digest === link.latest.digest) &&
-      `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit; to keep it, commit the files of task-org compose -p ${stack} checkout DIR`,
+    found.isDrifted && (found.changesTasks || deployed?.digest === link.latest.digest) && describeDrift(state, stack),
     ...changed.map(
       ({ name }) =>
         `its files in ${name} have changed, and an approval does not deliver them, since ${found.obstacles?.[name]}; copy them there yourself, or let git deliver them: rename that path in git, and bind it by its relative path`,

@@ -1,4 +1,5 @@
 import { referencedImages } from '#core/state/image-references.ts';
+import { stackEventSpecs } from '#core/state/stack-events.ts';
 import { TRASH_PREFIXES, trashedTasks } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { currentPins, isPinnedReference, pinnedReference } from '#model/image-pin.ts';
@@ -10,7 +11,7 @@ import { historyOf, previousRevision, revisionOf } from '#features/applications/
 import { revisionSpecs } from '#features/applications/rolling-updates/model.ts';
 import type { Dependencies } from './image-cleanup.ts';
 
-// A task's history keeps the images of its earlier revisions, and the trash those of its tasks. Those that a registry can supply again
+// The histories of tasks and stacks keep the images of earlier versions, and the trash those of its tasks. Those that a registry can supply again
 // give way before a disk is full.
 
 type KeptKind = 'earlier-image' | 'previous-image';
@@ -23,7 +24,9 @@ interface Kept {
 }
 
 function keptIn(state: ClusterState, pending: Iterable<Submission>, mayPull: boolean): Kept {
-  const needed = new Set(referencedImages(state, pending, [revisionSpecs.prefix, ...TRASH_PREFIXES]));
+  const needed = new Set(
+    referencedImages(state, pending, [revisionSpecs.prefix, stackEventSpecs.prefix, ...TRASH_PREFIXES]),
+  );
   const previous = new Set<string>();
   const found: { reference: string; at: number }[] = [];
   for (const task of state.tasks.values()) {
@@ -47,6 +50,12 @@ function keptIn(state: ClusterState, pending: Iterable<Submission>, mayPull: boo
       (pin.repoDigest === undefined || !mayPull ? needed : previous).add(reference);
       found.push({ reference, at: 0 });
     }
+  for (const spec of stackEventSpecs.all(state).values())
+    for (const pin of currentPins(spec)) {
+      const reference = pinnedReference(spec.image, pin);
+      if (pin.repoDigest === undefined) needed.add(reference);
+      if (!found.some((one) => one.reference === reference)) found.push({ reference, at: 0 });
+    }
   const kindOf = (reference: string): KeptKind => (previous.has(reference) ? 'previous-image' : 'earlier-image');
   const sorted = found.sort((a, b) => a.at - b.at).filter(({ reference }) => !needed.has(reference));
   return { dispensable: new Map(sorted.map(({ reference }) => [reference, kindOf(reference)])), needed };
@@ -56,7 +65,9 @@ function keptIn(state: ClusterState, pending: Iterable<Submission>, mayPull: boo
 async function findKept(deps: Dependencies, signal: AbortSignal): Promise<(LocalImage & { kind: KeptKind })[]> {
   const { driver, imageStore, fetched } = deps;
   const kept = (): Kept => keptIn(driver.peer.state(), driver.peer.pending().values(), deps.mayPull);
-  const isUnused = [revisionSpecs, trashedTasks].every((table) => table.all(driver.peer.state()).size === 0);
+  const isUnused = [revisionSpecs, stackEventSpecs, trashedTasks].every(
+    (table) => table.all(driver.peer.state()).size === 0,
+  );
   if (isUnused || kept().dispensable.size === 0) return [];
   await fetched.load();
   const [images, inContainers] = await Promise.all([imageStore.list(signal), deps.imagesOfContainers(signal)]);

@@ -1,4 +1,5 @@
 import { groupOwner } from '#core/state/groups.ts';
+import { eventsOf, pointId } from '#core/state/stack-events.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -49,8 +50,20 @@ export const describeData = (holders: readonly TaskRecord[]): string =>
         NAMES_SHOWN,
       )}`;
 
+/** The point of the stack's history before the change at that time, if it has all the data that is at stake. */
+function pointBefore(
+  state: ClusterState,
+  { spec: { stack } }: TaskRecord,
+  holders: readonly TaskRecord[],
+  at: number | undefined,
+): string | undefined {
+  if (stack === undefined || holders.length === 0 || holders.some(({ spec }) => spec.stack !== stack)) return undefined;
+  const event = eventsOf(state, stack).find((one) => one.at === at && one.data.length > 0);
+  return event && pointId(stack, event.index);
+}
+
 function advise(state: ClusterState, task: TaskRecord, { fallback }: Rollout): string {
-  const { name, group } = task.spec;
+  const { name, group, stack } = task.spec;
   const history = historyOf(state, task);
   const { backups = [], otherVersionAt } = history.find(({ revision }) => revision === fallback) ?? {};
   const holders = reachableData(state, task) ?? [];
@@ -62,11 +75,16 @@ function advise(state: ClusterState, task: TaskRecord, { fallback }: Rollout): s
   const needsRestore = otherVersionAt !== undefined || restorable.some(({ id }) => id !== task.id);
   const since = otherVersionAt ?? history.find(({ revision }) => revision > fallback)?.at ?? 0;
   const ownData = group === undefined ? 'its own data' : "its whole group's data";
+  const point = pointBefore(state, task, restorable, otherVersionAt === undefined ? since : undefined);
   return [
     `It stays in place, since it may have changed ${describeData(holders)}.`,
     `To go forward, deploy a corrected version, or try this one again: task-org restart ${name}.`,
-    hasKeptData && `To go back with ${ownData} from before, keeping newer data as a branch: ${rollback} --with-data.`,
-    needsRestore &&
+    point && `To go back with the stack's files and data from before: task-org restore --stack ${stack} --at ${point}.`,
+    !point &&
+      hasKeptData &&
+      `To go back with ${ownData} from before, keeping newer data as a branch: ${rollback} --with-data.`,
+    !point &&
+      needsRestore &&
       restorable.length > 0 &&
       `To go back with ${describeData(restorable)} from the last backup before, keeping newer data as a branch: ` +
         `${restoreCommands(state, task, restorable, { since, rollback }).join('; ')}.`,
@@ -85,7 +103,7 @@ function restoreCommands(
 ): string[] {
   const isOfStack = ({ spec }: TaskRecord): boolean => stack !== undefined && spec.stack === stack;
   const targets = new Set(
-    holders.map((one) => (isOfStack(one) ? `--stack ${stack}` : (one.spec.group ?? one.spec.name))),
+    holders.map((one) => (isOfStack(one) ? `--stack ${stack} --data-only` : (one.spec.group ?? one.spec.name))),
   );
   const time = `${new Date(since).toISOString().slice(0, 19)}Z`;
   const restores = [...targets].map((target) => `task-org restore ${target} --at ${time}`);

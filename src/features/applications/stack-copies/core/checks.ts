@@ -66,7 +66,7 @@ export const finishCheck = defineCommand({
     const pending = pendingChecks.get(change.state, stack);
     if (pending?.id !== id) return OK;
     const { isScheduled, request } = pending;
-    const isChosen = (request.atMs ?? request.backups) !== undefined;
+    const isChosen = (request.point ?? request.atMs ?? request.backups) !== undefined;
     const done: CheckResult = {
       ...{ ...result, id, isScheduled },
       ...(isChosen && { isChosen }),

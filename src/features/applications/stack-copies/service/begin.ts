@@ -20,6 +20,7 @@ import { storeValues, withStoredNames } from '#features/applications/compose/ser
 import { slotHostname } from '#features/applications/container-tools/core.ts';
 import { hasSecret } from '#features/applications/secrets/model.ts';
 import { openEnv, sealEnv } from '#features/applications/secrets/service.ts';
+import { type Definition, specsAt } from '#features/applications/stack-history/service.ts';
 import { dataElsewhere, isStopped, servicesOf } from '#features/applications/stack-updates/core.ts';
 import { withEdits } from '#features/data/project-volumes/core.ts';
 import { beginCopy, endCopy } from '../core/commands.ts';
@@ -29,13 +30,12 @@ import { hasRunOn, memoryOf, rankMachines, whyUnfit } from '../core/machines.ts'
 import { mapParts } from '../core/parts.ts';
 import { COPY_LIMITS, type Purpose, type StackCopy } from '../model.ts';
 import type { CopyRequest } from '../schemas.ts';
-import { type Chosen, type ChosenData, chooseData, ofFormerTasks } from './choose-data.ts';
+import { type Chosen, type ChosenData, chooseData } from './choose-data.ts';
 import { choosePorts } from './choose-ports.ts';
 import { type CopyContext, expectRealStack } from './context.ts';
 import { findGaps } from './find-gaps.ts';
 import { type HostBackup, hostBackupsOf, usableBackups } from './host-backups.ts';
 import { offsiteSpecs } from './offsite-specs.ts';
-import { type Definition, specsAt } from './specs-at.ts';
 
 // Plans a copy, and records it.
 
@@ -115,7 +115,7 @@ async function planData(
   { specs, hostBackups }: { specs: readonly TaskSpec[]; hostBackups: readonly HostBackup[] },
   signal: AbortSignal,
 ) {
-  const all: Chosen[] = [...chosen.items, ...ofFormerTasks(ctx, chosen, specs)];
+  const all = [...chosen.items];
   const listed = [];
   for (const { snapshot, source } of all)
     listed.push({ set: snapshot.set, parts: await ctx.blobs.paths.call('parts', [source], { path: '' }, signal) });
@@ -237,9 +237,10 @@ export async function begin(ctx: CopyContext, order: CopyOrder, signal: AbortSig
   const chosen = await chooseData(ctx, stack, order, signal);
   const definition = order.specs
     ? { specs: order.specs, notes: [] }
-    : await (chosen.saved ? offsiteSpecs(api, names, chosen.saved) : specsAt(api, stack, chosen.atMs));
-  // An off-site snapshot has the edits of its time already.
-  const isFinal = order.specs !== undefined || chosen.saved !== undefined;
+    : (chosen.definition ??
+      (await (chosen.saved ? offsiteSpecs(api, names, chosen.saved) : specsAt(api, stack, chosen.atMs))));
+  // A point and an off-site snapshot have the edits of their time already.
+  const isFinal = (order.specs ?? chosen.definition ?? chosen.saved) !== undefined;
   const specs = definition.specs.map((spec) =>
     isFinal ? spec : withEdits(api.driver.peer.state(), spec, chosen.atMs),
   );

@@ -1,15 +1,25 @@
 import { commonInstants } from '#core/backup/instants.ts';
-import { ownerOf } from '#core/state/apply-data.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { backupOf, type ChunkId, completedAt, type DataSetId, dataSetOf, snapshotAt } from '#model/backups.ts';
+import {
+  type BackupRecord,
+  backupOf,
+  type ChunkId,
+  completedAt,
+  type DataSetId,
+  dataSetOf,
+  newestBackup,
+  partsOfDataSet,
+} from '#model/backups.ts';
 import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
-import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
+import { isOffsiteOnly } from '#model/task-spec.ts';
 import { findSlot, viewBackups } from '#services/api/views-data.ts';
 import type { SnapshotSource } from '#storage/paths/snapshot-paths.ts';
 import { dataOwnersOf, stackTasks } from '#features/applications/compose/model.ts';
 import { historyOf } from '#features/applications/rolling-updates/core.ts';
+import { choosePoint } from '#features/applications/stack-history/core.ts';
+import { type Definition, stackAt } from '#features/applications/stack-history/service.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { chooseBackups, instantAt } from '#features/data/backup/client.ts';
 import type { StoredStack } from '#features/data/offsite/service.ts';
@@ -27,6 +37,8 @@ export interface ChosenData {
   readonly items: readonly Chosen[];
   /** The moment whose files and images the copy gets. Undefined: the present ones. */
   readonly atMs: number | undefined;
+  /** The stack at the chosen point of its history. */
+  readonly definition?: Definition;
   /** The stack as the off-site snapshot of the items has it. Absent if it was down then. */
   readonly saved?: StoredStack;
   readonly notes: readonly string[];
@@ -44,8 +56,7 @@ function setsOf(state: ClusterState, stack: string): DataSetId[] {
   return tasks.flatMap(({ spec }) => (spec.backup === undefined ? [] : firstSet(spec.name)));
 }
 
-function inCluster({ api, blobs }: CopyContext, set: DataSetId, root: string): Chosen[] {
-  const backup = backupOf(api.driver.peer.state().dataSets.get(set), root as ChunkId);
+function inCluster({ blobs }: CopyContext, set: DataSetId, backup: BackupRecord | undefined): Chosen[] {
   if (backup === undefined) return [];
   const snapshot = { set, root: backup.root, at: completedAt(backup), sizeBytes: backup.sizeBytes };
   return [{ snapshot: { ...snapshot, holders: [...backup.holders] }, source: blobs.paths.of(backup) }];
@@ -62,41 +73,61 @@ function presentInstant(state: ClusterState, tasks: readonly TaskRecord[], histo
   return isSuperseded ? undefined : instant;
 }
 
-function fromCluster(ctx: CopyContext, stack: string, { atMs, backups: ids = [] }: DataChoice): ChosenData {
+function newestInCluster(ctx: CopyContext, stack: string): ChosenData {
   const { peer } = ctx.api.driver;
   const state = peer.state();
   const tasks = stackTasks(state, stack);
-  const away = tasks.find(({ spec }) => isOffsiteOnly(spec));
-  if (away !== undefined)
-    throw new TaskOrgError('refused', `the backups of ${away.spec.name} are only off-site`, { hint: 'add --offsite' });
-  const all = setsOf(state, stack).flatMap((id) =>
-    state.dataSets.has(id) ? { id, kept: viewBackups(peer, findSlot(peer, id)) } : [],
-  );
-  // A service that was added later has no backup of that time, and is not in the copy.
-  const isLater = ({ id, kept }: (typeof all)[0]): boolean =>
-    atMs !== undefined &&
-    (ownerOf(state, id)?.task.acceptedAt ?? 0) > atMs &&
-    snapshotAt(kept, atMs, completedAt) === undefined;
-  const items = all.filter((one) => one.kept.length > 0 && (!isLater(one) || all.every(isLater)));
+  const items = setsOf(state, stack)
+    .flatMap((id) => (state.dataSets.has(id) ? { id, kept: viewBackups(peer, findSlot(peer, id)) } : []))
+    .filter(({ kept }) => kept.length > 0);
   const instants = commonInstants(items.length > 1 ? items.map(({ id }) => state.dataSets.get(id)) : []).map(
     ({ at, roots, isManual }) => ({ at, backups: [...roots], isManual: isManual === true }),
   );
   const running = tasks.filter(isActive).map(({ spec }) => spec.name);
-  const isNewest = atMs === undefined && ids.length === 0;
-  const history = { items, instants, running, warnings: [] };
-  const instant = isNewest
-    ? presentInstant(state, tasks, history)
-    : atMs === undefined
-      ? undefined
-      : instantAt(history, atMs);
-  const chosen = chooseBackups(items, ids, atMs, completedAt, instant?.backups);
+  const instant = presentInstant(state, tasks, { items, instants, running, warnings: [] });
+  const chosen = chooseBackups(items, [], undefined, completedAt, instant?.backups);
   const isOneInstant = instants.some(({ backups }) => backups.every((id, i) => id === chosen[i]?.id));
-  const times = chosen.map(completedAt);
+  const data = chosen.map(({ set, id }) => ({ set: set as DataSetId, root: id as ChunkId }));
   return {
-    items: chosen.flatMap(({ set, id }) => inCluster(ctx, set as DataSetId, id)),
-    atMs: isNewest ? undefined : times.length > 0 ? Math.max(...times) : atMs,
+    items: data.flatMap(({ set, root }) => inCluster(ctx, set, backupOf(state.dataSets.get(set), root))),
+    atMs: undefined,
     notes: isOneInstant || chosen.length < 2 || running.length === 0 ? [] : [DIFFERENT_MOMENTS],
   };
+}
+
+async function atPoint(ctx: CopyContext, stack: string, choice: DataChoice, signal: AbortSignal): Promise<ChosenData> {
+  const { api, blobs } = ctx;
+  const present = api.driver.peer.state();
+  const point = choosePoint(present, stack, choice);
+  const partsIn = (backup: BackupRecord) => blobs.paths.call('parts', [blobs.paths.of(backup)], { path: '' }, signal);
+  const { data, ...definition } = await stackAt(api, stack, point, partsIn);
+  // The project files of a deleted stack are in the trash too.
+  const seeds = new Set(
+    definition.specs.flatMap(({ volumes }) => volumes.flatMap(({ seed }) => (seed ? firstSet(seed) : []))),
+  );
+  const files = [...seeds].filter((set) => !present.dataSets.has(set));
+  return {
+    items: [
+      ...data.flatMap(({ set, backup }) => (partsOfDataSet(set).slot === 0 ? inCluster(ctx, set, backup) : [])),
+      ...files.flatMap((set) => inCluster(ctx, set, newestBackup(point.state.dataSets.get(set)))),
+    ],
+    atMs: point.at,
+    definition,
+    notes: point.isMixed ? [DIFFERENT_MOMENTS] : [],
+  };
+}
+
+async function fromCluster(
+  ctx: CopyContext,
+  stack: string,
+  choice: DataChoice,
+  signal: AbortSignal,
+): Promise<ChosenData> {
+  const away = stackTasks(ctx.api.driver.peer.state(), stack).find(({ spec }) => isOffsiteOnly(spec));
+  if (away !== undefined)
+    throw new TaskOrgError('refused', `the backups of ${away.spec.name} are only off-site`, { hint: 'add --offsite' });
+  const isNewest = (choice.point ?? choice.atMs ?? choice.backups) === undefined;
+  return isNewest ? newestInCluster(ctx, stack) : await atPoint(ctx, stack, choice, signal);
 }
 
 /** The data sets of a stack in a snapshot, and its project files that the cluster lacks. */
@@ -146,8 +177,8 @@ async function fromOffsite(
   const { offsite } = ctx;
   const { atMs = Number.MAX_SAFE_INTEGER } = choice;
   const targets = typeof choice.offsite === 'string' ? [choice.offsite] : offsite.targets();
-  if (choice.backups !== undefined)
-    throw new TaskOrgError('invalid_input', 'backups: give a time for an off-site snapshot');
+  if ((choice.backups ?? choice.point) !== undefined)
+    throw new TaskOrgError('invalid_input', 'give a time for an off-site snapshot, and no point or backup');
   if (targets.length === 0)
     throw new TaskOrgError('not_found', 'the cluster has no off-site target', { hint: 'task-org offsite add --help' });
   const found: (ChosenData & { readonly atMs: number })[] = [];
@@ -164,22 +195,4 @@ async function fromOffsite(
 
 /** Throws not_found if there is no such backup. */
 export const chooseData = async (ctx: CopyContext, stack: string, choice: DataChoice, signal: AbortSignal) =>
-  choice.offsite === undefined ? fromCluster(ctx, stack, choice) : await fromOffsite(ctx, stack, choice, signal);
-
-/** The backups of that time of the tasks that the stack had then, and has no longer. */
-export function ofFormerTasks(
-  ctx: CopyContext,
-  { items, atMs, saved }: ChosenData,
-  specs: readonly TaskSpec[],
-): Chosen[] {
-  if (atMs === undefined || saved !== undefined || items.some(({ snapshot }) => snapshot.target !== undefined))
-    return [];
-  return specs.flatMap(({ name }) => {
-    const set = firstSet(name);
-    const { backups = [] } = ctx.api.driver.peer.state().dataSets.get(set) ?? {};
-    const last = backups.findLast((one) => completedAt(one) <= atMs);
-    return last === undefined || items.some(({ snapshot }) => snapshot.set === set)
-      ? []
-      : inCluster(ctx, set, last.root);
-  });
-}
+  await (choice.offsite === undefined ? fromCluster : fromOffsite)(ctx, stack, choice, signal);

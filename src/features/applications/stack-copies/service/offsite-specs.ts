@@ -10,7 +10,7 @@ import { decrypt, openEnv, sealEnv } from '#features/applications/secrets/restor
 import { secretValue } from '#features/applications/secrets/service.ts';
 import type { StoredStack } from '#features/data/offsite/service.ts';
 import { recordsOf } from '#features/restore-hooks.ts';
-import type { Definition } from './specs-at.ts';
+import type { Definition } from '#features/applications/stack-history/service.ts';
 
 // Takes a stack's specs, image versions and secrets from an off-site snapshot, which may be another cluster's.
 

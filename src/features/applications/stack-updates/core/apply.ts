@@ -4,6 +4,7 @@ import { backupPin } from '#core/state/apply-retention.ts';
 import { taskUpdate } from '#core/state/apply-tasks.ts';
 import { hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import { type Refusal, refused } from '#core/state/results.ts';
+import { STACK_EVENT_LIMITS } from '#core/state/stack-events.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -13,7 +14,7 @@ import { LIMITS } from '#model/limits.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
-import { checkDeployment } from '#features/applications/compose/core.ts';
+import { checkDeployment, recordEvent } from '#features/applications/compose/core.ts';
 import { STACK_LIMITS, StackName } from '#features/applications/compose/model.ts';
 import { keepOwnBackups, revisionOf } from '#features/applications/rolling-updates/core.ts';
 import { type Applied, changedTasks, earlierSpecs, Names, type Update } from '../model.ts';
@@ -29,6 +30,7 @@ import {
   withOwners,
 } from './plan.ts';
 import { dataElsewhere, heldBack } from './reach.ts';
+import { describeCommit } from './text.ts';
 import { save } from './transitions.ts';
 
 // The log entry in which an update keeps the backups of its stack and records the new versions.
@@ -125,6 +127,8 @@ export function applyVersions(change: Change, stack: string, update: Update, ste
   const deployment = edit && editDeployment(change, stack, { ...update, edit }, step.images);
   const plan = deployment && checkDeployment(state, deployment);
   if (plan?.ok === false) return plan;
+  const commit = edit?.commit && describeCommit(edit.commit).slice(0, STACK_EVENT_LIMITS.noteLength).toWellFormed();
+  recordEvent(change, stack, commit ? { kind: 'commit', note: commit } : { kind: 'update' });
   for (const task of saved) keepOwnBackups(change, task);
   const stopped = servicesOf(state, stack).filter(
     (task) => !edit && !tasks.includes(task) && step.images.some((one) => one.task === task.spec.name),

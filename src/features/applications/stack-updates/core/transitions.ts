@@ -10,6 +10,7 @@ import { currentPins, type ImagePin, MAX_PLATFORMS } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
 import { isActive } from '#model/records.ts';
+import { recordEvent } from '#features/applications/compose/core.ts';
 import { StackName } from '#features/applications/compose/model.ts';
 import { disownBackup, revertImage, unpinBackup } from '#features/applications/rolling-updates/core.ts';
 import {
@@ -113,7 +114,7 @@ export function holdOtherVersions(
   return OK;
 }
 
-const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: number): ImagePin[] =>
+export const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: number): ImagePin[] =>
   pins.map((pin) => ({ ...pin, held: { builtAt: Math.max(builtAt, pin.held?.builtAt ?? 0), pulledAt } }));
 
 /** Says why a failure of the new versions would pause the update. */
@@ -163,6 +164,7 @@ export function revert(change: Change, stack: string, update: Update): ApplyResu
   if (obstacle !== undefined) return refused('refused', obstacle);
   const undo = edit && planUndo(change, stack, { ...update, edit });
   if (undo?.ok === false) return undo;
+  recordEvent(change, stack, { kind: 'rollback' });
   const why = `written after the update of stack ${stack} at ${new Date(update.startedAt).toISOString()}, which was rolled back`;
   for (const { set, root } of rollback.withData ? applied.backups : []) continueFrom(change, set, root, why);
   undo?.apply();

@@ -35,9 +35,10 @@ import { backUpSlot, withHostPaths } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectNoHostPath, expectOwnData } from './own-data.ts';
 import { restoreMoved } from './restore-moved.ts';
-import { restoreSlot } from './restore-slot.ts';
+import { expectMountedVolumes, restoreSlot } from './restore-slot.ts';
 import { verifySet } from './verify.ts';
 import { withoutDefaultBackup } from '#core/state/default-protection.ts';
+import { LIMITS } from '#model/limits.ts';
 
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
@@ -238,7 +239,12 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       expectNoHostPath(slot);
       const [backup, mayStop] = [findBackup(slot, request.body.backup), request.body.stop === true];
-      return (await restoreMoved(ctx, slot, backup, mayStop)) ?? (await restoreSlot(ctx, slot, backup, mayStop));
+      const moved = await restoreMoved(ctx, slot, backup, mayStop);
+      if (moved !== undefined) return moved;
+      const { paths } = ctx.blobs;
+      const signal = AbortSignal.timeout(LIMITS.dataWorkMs);
+      await expectMountedVolumes(slot, backup, (one) => paths.call('parts', [paths.of(one)], { path: '' }, signal));
+      return await restoreSlot(ctx, slot, backup, mayStop);
     },
   );
 

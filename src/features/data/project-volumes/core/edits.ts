@@ -86,6 +86,11 @@ function discardEdits(change: Change, seed: string): void {
   if (hasEdits(change.state, seed)) bindEdits.put(change, seed, { seed, at: change.at });
 }
 
+/** The task's read-only binds get exactly the files that its spec names. */
+export function discardEditsOf(change: Change, spec: TaskSpec): void {
+  for (const seed of copiedBinds(spec).values()) discardEdits(change, seed);
+}
+
 export const recordHomes = defineCommand({
   name: 'mounts.homes',
   since: EDITS_VERSION,

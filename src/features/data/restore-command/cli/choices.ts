@@ -2,6 +2,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { listTrash } from '#features/data/trash/cli.ts';
 import { completedAt } from '#model/backups.ts';
 import { formatTime } from '#model/dates.ts';
+import { describeKeptFor } from '#model/kept-backups.ts';
 import { shortList } from '#model/short-list.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
@@ -68,10 +69,10 @@ export async function showRestorable(client: ApiClient, flags: Flags): Promise<v
   if (trashed.length > 0) note(`In the trash, which task-org restore --trash lists: ${shortList(trashed, 10)}.`);
 }
 
-function describeKind({ kind, reason, held, pinned, newest }: BackupView): string {
+function describeKind({ kind, reason, held, keptFor, newest }: BackupView): string {
   if (kind === 'branch') return `branch: ${reason}`;
   if (held) return `kept: ${held}`;
-  return [newest && 'newest', pinned && 'manual'].filter(Boolean).join(', ');
+  return [newest && 'newest', keptFor && describeKeptFor(keptFor)].filter(Boolean).join(', ');
 }
 
 const BACKUP_COLUMNS: Column<BackupView>[] = [

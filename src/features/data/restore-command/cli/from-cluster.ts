@@ -1,5 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
+import { isPointId, readHistory, showPoints } from '#features/applications/stack-history/cli.ts';
 import { loadBackupRestores } from '#features/data/backup/cli.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { completedAt, snapshotAt } from '#model/backups.ts';
@@ -11,10 +12,11 @@ import { type Listing, note, printWarnings } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { askForChoice, describeInstants, namesLike, showBackups } from './choices.ts';
 import { trashedUnder, trashHint } from './from-trash.ts';
+import { restoreToPoint } from './to-point.ts';
 import { optionsOf, untilRunning } from './outcome.ts';
 import { argumentOf, type Flags, invalid, type Names, type Subject, subjectOf } from './request.ts';
 
-// A whole task or stack, from the cluster's own backups and branches.
+// A whole task or stack, from the cluster's own backups. A stack goes back to a point of its history, or with only its data.
 
 interface History extends Subject, Pick<StackHistory, 'instants'> {
   /** The backups and branches of each data set. */
@@ -97,7 +99,36 @@ async function requireOldEnough(client: ApiClient, history: History, atMs: numbe
   );
 }
 
-export async function restoreFromCluster(client: ApiClient, names: Names, flags: Flags): Promise<void> {
+/** For a restore of only the data, a point stands for its backups. */
+async function withBackupsOfPoint(client: ApiClient, { stack = '' }: Names, { at, ...flags }: Flags): Promise<Flags> {
+  if (!isPointId(at)) return { ...flags, ...(at !== undefined && { at }) };
+  const point = (await readHistory(client, stack))?.items.find(({ id }) => id === at);
+  if (!point?.backups.length)
+    throw new TaskOrgError('not_found', `there is no stack ${stack} with data at the point ${at}`, {
+      hint: 'task-org history STACK lists the points of a stack',
+    });
+  return { ...flags, backup: point.backups.map(({ id }) => id).join() };
+}
+
+/** Returns false if the name means no stack that has a history. */
+async function restoreWholeStack(client: ApiClient, { task, stack }: Names, flags: Flags): Promise<boolean> {
+  const history = stack === undefined || flags.dataOnly ? undefined : await readHistory(client, stack);
+  if (stack === undefined || !history?.items.length) return false;
+  const ofTask = task === undefined ? undefined : await taskHistory(client, task);
+  subjectOf({ task: ofTask?.sets.length ? task : undefined, stack });
+  const argument = task === undefined ? argumentOf({ kind: 'stack', name: stack }) : stack;
+  if ((flags.at ?? flags.backup) !== undefined) await restoreToPoint(client, stack, argument, flags);
+  else {
+    showPoints(history, flags);
+    askForChoice(flags, `task-org restore ${argument}`, '--at POINT');
+    note(`To look at it first: task-org try ${stack} --at POINT. For one file or folder, write TASK:PATH.`);
+  }
+  return true;
+}
+
+export async function restoreFromCluster(client: ApiClient, names: Names, given: Flags): Promise<void> {
+  if (await restoreWholeStack(client, names, given)) return;
+  const flags = await withBackupsOfPoint(client, names, given);
   const atMs = flags.at === undefined ? undefined : await readPointInTime(flags.at);
   const ids = flags.backup?.split(',') ?? [];
   const history = await findHistory(client, names);

@@ -11,6 +11,7 @@ export interface Flags extends ConnectionOptions {
   /** The id of an entry, if one is given. */
   readonly trash?: string | true;
   readonly stack?: string;
+  readonly dataOnly?: true;
   readonly mixTimes?: true;
   readonly delete?: true;
   readonly wholeDatabase?: true;

@@ -58,6 +58,28 @@ export function successorsOf(state: ClusterState, entry: Trashed): TaskRecord[] 
   return isInTheWay ? [taskNamed(state, name) ?? []].flat() : [];
 }
 
+/** For reading: the records with the entry's data and records in place, and without the tasks that have its name now. */
+export function withEntry(present: ClusterState, entry: Trashed): ClusterState {
+  const tables = new Map(present.tables);
+  // A stack that kept some of its data has kept its records too.
+  for (const [key, value] of entry.isPartial ? [] : entry.records) {
+    const { prefix, id } = splitKey(key);
+    if (tables.get(prefix) === present.tables.get(prefix)) tables.set(prefix, new Map(present.tables.get(prefix)));
+    tables.get(prefix)?.set(id, value);
+  }
+  const dataSets = new Map([...present.dataSets, ...entry.sets.values().map((set) => [set.id, set] as const)]);
+  return { ...withoutSuccessors(present, entry), tables, dataSets };
+}
+
+function withoutSuccessors(present: ClusterState, entry: Trashed): ClusterState {
+  const state = { ...present, tasks: new Map(present.tasks), taskNames: new Map(present.taskNames) };
+  for (const { id, spec } of successorsOf(present, entry)) {
+    state.tasks.delete(id);
+    state.taskNames.delete(spec.name);
+  }
+  return state;
+}
+
 /** Why the entry could not come back, even once its successors are removed. */
 export function restoreRefusal(present: ClusterState, entry: Trashed): Refusal | undefined {
   if (entry.kind === 'backups') return backupsRefusal(present, entry);
@@ -65,11 +87,7 @@ export function restoreRefusal(present: ClusterState, entry: Trashed): Refusal |
   const volumes = new Map(replicatedVolumes.all(present));
   for (const id of ownSets(entry)) volumes.delete(id);
   const tables = new Map(present.tables).set(replicatedVolumes.prefix, volumes);
-  const state = { ...present, tables, tasks: new Map(present.tasks), taskNames: new Map(present.taskNames) };
-  for (const { id, spec } of successorsOf(present, entry)) {
-    state.tasks.delete(id);
-    state.taskNames.delete(spec.name);
-  }
+  const state = { ...withoutSuccessors(present, entry), tables };
   const specs = [...entry.specs.values()];
   const names = [...entry.specs.keys(), ...ownSets(entry).map((id) => partsOfDataSet(id).taskName)];
   const taken = names.find((name) => state.taskNames.has(name));

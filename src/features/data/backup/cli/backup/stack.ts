@@ -33,7 +33,7 @@ export async function expectCopies(client: ApiClient, backups: readonly BackupVi
 }
 
 export async function backUpStack(client: ApiClient, stack: string): Promise<void> {
-  const { items, changing, windowMs, warnings } = await client.json<StackBackup>('POST', route(stack, 'backup'));
+  const { items, changing, point, windowMs, warnings } = await client.json<StackBackup>('POST', route(stack, 'backup'));
   for (const backup of items) printBackup(backup);
   for (const warning of warnings) note(`warning: ${warning}`);
   if (changing.length <= 1) note('These backups show the stack at one instant.');
@@ -42,7 +42,8 @@ export async function backUpStack(client: ApiClient, stack: string): Promise<voi
       `warning: ${changing.join(', ')} could not be paused together, so their backups may be up to ${(windowMs / 1000).toFixed(1)} s apart; ` +
         'for one instant, try again, or stop the stack first',
     );
-  note(`back to them: ${restoreCommandLine(`--stack ${stack}`, ...items.map(({ id }) => id))}`);
+  const byIds = restoreCommandLine(`--stack ${stack}`, ...items.map(({ id }) => id));
+  note(`back to them: ${point === undefined ? byIds : `task-org restore --stack ${stack} --at ${point}`}`);
   await expectCopies(client, items);
 }
 

@@ -9,7 +9,7 @@ import { findStored, specsOfRevision } from '#features/applications/compose/serv
 import { historyOf, specOf } from '#features/applications/rolling-updates/core.ts';
 import { servicesOf } from '#features/applications/stack-updates/core.ts';
 
-// Finds the specs that a stack had at a past moment. A task's own history has its images exactly. The stack's stored files add
+// Finds the specs that a stack had at a moment that no event covers. A task's own history has its images exactly. The stack's stored files add
 // the services that have been removed since.
 
 export interface Definition {
