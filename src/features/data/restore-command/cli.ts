@@ -47,13 +47,7 @@ function addOptions(command: Command): void {
       ).conflicts(['at', 'backup', 'offsite', 'from', 'delete', 'verify']),
     )
     .option('--stack <name>', 'a Compose project, if a task has the same name')
-    .addOption(
-      new Option('--data-only', 'for a stack: keep its present files and images').conflicts([
-        'offsite',
-        'from',
-        'trash',
-      ]),
-    )
+    .addOption(new Option('--data-only', 'for a stack: keep its present files and images').conflicts('trash'))
     .option('--mix-times', "for a stack: each service's own last backup up to --at, instead of a common instant")
     .option('--delete', "also delete a folder's entries that were added since")
     .option('--whole-database', 'if the path touches a database, restore all files of that database')

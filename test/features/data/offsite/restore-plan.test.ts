@@ -1,6 +1,12 @@
 import { expect, it } from 'vitest';
 import { findSavedPath } from '#features/data/offsite/restore/paths.ts';
-import { planRestore, type SavedTask, selectStack, selectTasks } from '#features/data/offsite/restore/plan.ts';
+import {
+  expectSameImages,
+  planRestore,
+  type SavedTask,
+  selectStack,
+  selectTasks,
+} from '#features/data/offsite/restore/plan.ts';
 import { chunkId } from '#model/backups.ts';
 import { undoCommand } from '#terminal/replaced-data.ts';
 import { imageVolumeAt } from '#model/data-paths.ts';
@@ -36,6 +42,14 @@ it.each([
   ['no backups of its own', task('db', { backup: 'off' })],
 ])('refuses data that does not fit the task: %s', (reason, now) => {
   expect(() => plan([task('db')], ['db'], [now])).toThrow(reason);
+});
+
+it("does not give a stack's data to another image, or to another version of its tag", () => {
+  const pinned = (fingerprint: string) => ({ ...task('s-db', { stack: 's' }), pins: [{ fingerprint }] as never });
+  const then = selectStack([pinned('a')], 's');
+  for (const now of [pinned('b'), task('s-db', { stack: 's', image: 'db:2' })])
+    expect(() => expectSameImages(then, [now])).toThrow('ran another image');
+  for (const living of [[pinned('a')], [task('s-db', { stack: 's' })], []]) expectSameImages(then, living);
 });
 
 it('does not give a volume of a stack a second holder', () => {

@@ -33,7 +33,11 @@ function specOf(name: string, document: unknown, dataKeys: readonly Uint8Array[]
 }
 
 export const savedTasks = ({ manifest }: Source): SavedTask[] =>
-  manifest.tasks.map(({ name, document, data }) => ({ spec: specOf(name, document, manifest.dataKeys), data }));
+  manifest.tasks.map(({ name, document, pins, data }) => ({
+    spec: specOf(name, document, manifest.dataKeys),
+    pins,
+    data,
+  }));
 
 /** Without those that an interrupted restore has begun to create, so that repeating it finishes them. */
 export async function livingTasks(client: ApiClient, source: Source): Promise<LivingTask[]> {
@@ -42,8 +46,9 @@ export async function livingTasks(client: ApiClient, source: Source): Promise<Li
   const keys = dataKeys.map((key) => Buffer.from(key, 'base64url'));
   return tasks
     .filter((task) => !isUnfinishedRestore(source.manifest, task))
-    .map(({ name, document }) => ({
+    .map(({ name, document, pins }) => ({
       spec: specOf(name, document, keys),
+      pins,
       imageVolumes: items.find(({ task }) => task === name)?.volumes.map((one) => ({ ...one, readOnly: false })) ?? [],
     }));
 }

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { type ImagePin, replacesImage } from '#model/image-pin.ts';
 import { MEMBER_VOLUMES, type Volume, volumesOf } from '#model/image-volumes.ts';
 import { wholeBackupWarning } from '#model/offsite-only.ts';
 import { holdsVolume, hostsOf, isReproducible, ownDataVolumes } from '#model/task-mounts.ts';
@@ -12,11 +13,13 @@ import type { ExportedData } from '#features/data/export/client.ts';
 
 export interface SavedTask {
   readonly spec: TaskSpec;
+  readonly pins?: ImagePin[] | undefined;
   readonly data: readonly ExportedData[];
 }
 
 export interface LivingTask {
   readonly spec: TaskSpec;
+  readonly pins?: ImagePin[] | undefined;
   readonly imageVolumes: Volume[];
 }
 
@@ -141,6 +144,24 @@ function whyNotFitting(
   if (now.spec.runtime !== then.runtime) return `${name} had the runtime ${then.runtime}`;
   const lacking = volumesOf(now).find((one) => !isReproducible(one) && !parts.includes(`volume/${one.name}`));
   return lacking && `the snapshot lacks the volume ${lacking.name} (${lacking.path}) of ${name}, which would be empty`;
+}
+
+/** A restore from off-site leaves existing tasks as they are, and another version may be unable to read the data. Throws refused. */
+export function expectSameImages(selected: readonly Selected[], living: readonly LivingTask[]): void {
+  for (const { spec: then, pins } of selected.map(({ task }) => task)) {
+    const now = living.find(({ spec }) => spec.name === then.name);
+    if (now === undefined) continue;
+    const { image } = now.spec;
+    const hasMoved = pins && now.pins && replacesImage({ image, imagePins: pins }, { image, imagePins: now.pins });
+    if (then.image !== image || hasMoved)
+      throw new TaskOrgError(
+        'refused',
+        `nothing was changed: ${then.name} ran another image then, and the present one may not read that data`,
+        {
+          hint: `to get the images back too, run task-org compose -p ${then.stack} down, which keeps the data, and restore again; or add --data-only`,
+        },
+      );
+  }
 }
 
 function misfitError(reason: string, { name, stack }: TaskSpec): TaskOrgError {

@@ -13,7 +13,7 @@ import { checkPresent, createTransfer, restoreExport, type Source } from '#featu
 import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
-import { type Plan, planRestore, selectStack, selectTasks, setsOf } from './plan.ts';
+import { expectSameImages, type Plan, planRestore, selectStack, selectTasks, setsOf } from './plan.ts';
 import type { SwitchRequest } from './schemas.ts';
 
 // Restores whole tasks from a snapshot. Everything is downloaded and checked while they run. Then the data of all of them is switched
@@ -22,6 +22,8 @@ import type { SwitchRequest } from './schemas.ts';
 export interface TasksRequest extends RestoreOptions {
   readonly names: readonly string[];
   readonly stack?: string;
+  /** Refuses to give a service the data that another image wrote. */
+  readonly needsSameImages?: boolean;
   readonly skipImage?: readonly string[];
   readonly stagingDir?: string;
 }
@@ -90,11 +92,13 @@ const contentsOf = (sets: Plan['sets']) =>
 const postSwitch = (client: ApiClient, body: SwitchRequest): Promise<ReplacedData> =>
   client.json('POST', '/v1/import/switch', body);
 
-async function showPlan(client: ApiClient, source: Source, { names, stack, verify }: TasksRequest): Promise<Plan> {
+async function showPlan(client: ApiClient, source: Source, request: TasksRequest): Promise<Plan> {
+  const { names, stack, verify } = request;
   noteSnapshot(source);
   const saved = savedTasks(source);
   const selected = stack === undefined ? selectTasks(saved, names) : selectStack(saved, stack);
   const living = await livingTasks(client, source);
+  if (request.needsSameImages) expectSameImages(selected, living);
   const wanted = setsOf(selected);
   await checkPresent(source, contentsOf(wanted), note);
   const parts = new Map<string, readonly string[]>();

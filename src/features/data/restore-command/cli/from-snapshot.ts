@@ -78,7 +78,10 @@ export async function restoreFromSnapshot(
   await withSnapshot(client, what, flags, async (source) => {
     const subject = findInSnapshot(source, names ?? {});
     const { stack: _, ...others } = flags;
-    const selection = subject.kind === 'stack' ? { names: [], stack: subject.name } : { names: [subject.name] };
+    const selection =
+      subject.kind === 'stack'
+        ? { names: [], stack: subject.name, needsSameImages: !flags.dataOnly }
+        : { names: [subject.name] };
     const { restoreTasks } = await loadSnapshotRestores();
     await restoreTasks(client, source, { ...others, ...selection, ...optionsOf(flags) }, await loadRestores());
     if (!flags.dryRun) await untilRunning(client, subject);

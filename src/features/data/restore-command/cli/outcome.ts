@@ -16,13 +16,13 @@ import type { Flags, Subject } from './request.ts';
 const START_MS = 10 * 60_000;
 const POLL_MS = 500;
 
-export const optionsOf = ({ yes, dryRun, verify, dataOnly }: Flags): RestoreOptions => ({
+export const optionsOf = ({ yes, dryRun, verify }: Flags): RestoreOptions => ({
   yes,
   dryRun,
   verify,
   report: ({ items, warnings = [] }, stack) => {
     printWarnings(warnings);
-    const undo = undoCommand(items, stack, (...args) => restoreCommandLine(...args) + (dataOnly ? ' --data-only' : ''));
+    const undo = undoCommand(items, stack, restoreCommandLine);
     if (undo !== undefined) note(`To undo it, go back to the ${stateBefore(warnings)}: ${undo}`);
     else if (items.length > 0) note('No other data was set aside, so there is nothing to undo.');
     return undefined;

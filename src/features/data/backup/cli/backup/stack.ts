@@ -1,6 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
-import { restoreCommandLine } from '#model/restore-command.ts';
 import type { BackupView, ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
 import type { NodeView } from '#services/api/schemas.ts';
@@ -42,8 +41,8 @@ export async function backUpStack(client: ApiClient, stack: string): Promise<voi
       `warning: ${changing.join(', ')} could not be paused together, so their backups may be up to ${(windowMs / 1000).toFixed(1)} s apart; ` +
         'for one instant, try again, or stop the stack first',
     );
-  const byIds = restoreCommandLine(`--stack ${stack}`, ...items.map(({ id }) => id));
-  note(`back to them: ${point === undefined ? byIds : `task-org restore --stack ${stack} --at ${point}`}`);
+  const choice = point === undefined ? `--backup ${items.map(({ id }) => shortId(id)).join()}` : `--at ${point}`;
+  note(`back to them: task-org restore --stack ${stack} ${choice}`);
   await expectCopies(client, items);
 }
 
