@@ -59,7 +59,7 @@ test('a busy stack on two machines goes back to a routine instant, in which ever
 
   const mixed = await cli('restore', 'album', '--at', at, '--mix-times', '--dry-run');
   expect(mixed).toContain('from different moments');
-  const nearest = /--at '(.*)'/.exec(mixed)?.[1] ?? '';
+  const nearest = /nearest point of one instant is \w+, from (.*)/.exec(mixed)?.[1] ?? '';
   expect(await cli('restore', 'album', '--at', nearest, '--dry-run')).toContain(`at one instant, ${nearest}`);
 
   const { plan, rows, withoutFile } = await restore('--at', at);

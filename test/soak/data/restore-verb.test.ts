@@ -264,7 +264,7 @@ test.skipIf(lacks('soak'))(
     await add('2');
 
     expect(await ok('restore')).toMatch(/^shop-db +shop +\d+ .* \/b$/m);
-    expect(await ok('restore shop')).toMatch(/shop-app\.0 .*manual.*shop-db\.0 .*restore --stack shop --at WHEN/s);
+    expect(await ok('restore shop')).toMatch(/^POINT .*manual backup.*restore --stack shop --at WHEN/s);
     expect(await ok(`restore shop ${from}`)).toMatch(/^SNAPSHOT .*Nothing was changed/s);
     for (const source of ['', ` ${from}`]) {
       expect(await run(`restore shop -y${source}`)).toMatchObject({ code: 2 });

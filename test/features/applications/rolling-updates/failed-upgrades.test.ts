@@ -327,7 +327,7 @@ describe('a migration that is deployed with the new version', () => {
     wait(2);
     expect(outcome()).toMatchObject(paused('its dependency migrate did not complete'));
     expect(outcome().message).toMatch(
-      /task-org compose -p shop stop; task-org restore --stack shop --at \S+Z; task-org rollback app/,
+      /task-org compose -p shop stop; task-org restore --stack shop --data-only --at \S+Z; task-org rollback app/,
     );
   });
 

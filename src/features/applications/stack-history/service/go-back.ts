@@ -175,7 +175,10 @@ export async function goBackTo(ctx: GoBackContext, stack: string, request: GoBac
   }
   const result = {
     point: viewPoint(point, then),
-    changes: [describeChoice(stack, point, choice.atMs), ...describePlan(present, stack, point, then, plan)],
+    changes: [
+      describeChoice(stack, point, choice.atMs),
+      ...describePlan(present, stack, point, then, plan, api.clock.wall()),
+    ],
     warnings: [...describeMixedData(present, stack, point), ...then.notes, ...dataLeftOut(state, stack)],
     undo: null,
     items: [],

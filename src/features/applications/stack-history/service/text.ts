@@ -75,6 +75,7 @@ export function describePlan(
   point: FoundPoint,
   then: StackAtPoint,
   plan: Redeployment | undefined,
+  now: number,
 ): string[] {
   const { at, isMixed, trash, state } = point;
   const tasks = stackTasks(present, stack);
@@ -84,7 +85,7 @@ export function describePlan(
   return [
     ...(plan ? describeDefinition(state, stack, then, plan) : ['Its files and images are the same as then.']),
     ...then.data.map(describeData),
-    ...(isOneInstant ? [`These show the stack at one instant, ${formatTime(at)}.`] : []),
+    ...(isOneInstant ? [`These show the stack at one instant, ${formatTime(at)} (${formatAge(now - at)} ago).`] : []),
     ...(tasks.length > 0 ? [`Later writes are not in this point; the present state ${kept}.`] : []),
     ...(running.length > 0 ? [`${running.join(', ')}: all are stopped for this, and started again.`] : []),
   ];

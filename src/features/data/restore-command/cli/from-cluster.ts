@@ -116,11 +116,10 @@ async function restoreWholeStack(client: ApiClient, { task, stack }: Names, flag
   if (stack === undefined || !history?.items.length) return false;
   const ofTask = task === undefined ? undefined : await taskHistory(client, task);
   subjectOf({ task: ofTask?.sets.length ? task : undefined, stack });
-  const argument = task === undefined ? argumentOf({ kind: 'stack', name: stack }) : stack;
-  if ((flags.at ?? flags.backup) !== undefined) await restoreToPoint(client, stack, argument, flags);
+  if ((flags.at ?? flags.backup) !== undefined) await restoreToPoint(client, stack, flags);
   else {
     showPoints(history, flags);
-    askForChoice(flags, `task-org restore ${argument}`, '--at POINT');
+    askForChoice(flags, `task-org restore --stack ${stack}`, '--at POINT');
     note(`To look at it first: task-org try ${stack} --at POINT. For one file or folder, write TASK:PATH.`);
   }
   return true;

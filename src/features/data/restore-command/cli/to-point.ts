@@ -9,8 +9,8 @@ import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { untilRunning } from './outcome.ts';
 import type { Flags } from './request.ts';
 
-/** Takes a stack's files, images and data back to a point of its history. `argument` names the stack in a command. */
-export async function restoreToPoint(client: ApiClient, stack: string, argument: string, flags: Flags): Promise<void> {
+/** Takes a stack's files, images and data back to a point of its history. */
+export async function restoreToPoint(client: ApiClient, stack: string, flags: Flags): Promise<void> {
   const { at, backup, mixTimes } = flags;
   const path = `${historyPath(stack)}/restore`;
   const choice = {
@@ -32,7 +32,7 @@ export async function restoreToPoint(client: ApiClient, stack: string, argument:
   const warnings = done.warnings.filter((one) => !plan.warnings.includes(one));
   printWarnings(warnings);
   if (done.undo !== null)
-    note(`To undo it, go back to the ${stateBefore(warnings)}: task-org restore ${argument} --at ${done.undo}`);
+    note(`To undo it, go back to the ${stateBefore(warnings)}: task-org restore --stack ${stack} --at ${done.undo}`);
   await awaitData(client, backups);
   await untilRunning(client, { kind: 'stack', name: stack });
 }
