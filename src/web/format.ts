@@ -14,6 +14,16 @@ export const count = (n: number, noun: string): string => `${n.toLocaleString()}
 /** In the browser's zone, with its offset, so that the command line reads it as the same instant anywhere. */
 export const dateTime = (at: number, unit: TimeUnit = 'second'): string =>
   formatTime(at, { unit, offsetMinutes: localOffset(at) });
+export const clockTime = (at: number): string => dateTime(at).slice(11, 19);
+
+/** `Today`, `Yesterday`, or the date with its weekday, in the browser's zone. */
+export function dayOf(at: number, now: number): string {
+  const midnight = (time: number): number => new Date(time).setHours(0, 0, 0, 0);
+  const daysAgo = Math.round((midnight(now) - midnight(at)) / 86_400_000);
+  const weekday = new Date(at).toLocaleDateString('en', { weekday: 'long' });
+  return ['Today', 'Yesterday'][daysAgo] ?? `${weekday}, ${dateTime(at).slice(0, 10)}`;
+}
+
 /** The time with which `restore --at` chooses this backup. */
 export const backupTime = (backup: Parameters<typeof completedAt>[0]): string =>
   dateTime(completedAt(backup), 'millisecond');

@@ -100,7 +100,7 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('the page with ten st
     const paths = new Set([
       ...(await linksIn('#menu')),
       ...['domains', 'code/new', 'deploy/task', 'machines/node1', 'jobs/nightly-report'],
-      ...['', '/edit', '/revisions'].map((rest) => `stacks/${LONG}${rest}`),
+      ...['', '/edit', '/history', '/revisions'].map((rest) => `stacks/${LONG}${rest}`),
       `tasks/${LONG}-database/summary`,
       `tasks/${FAILING[0]}/why`,
     ]);

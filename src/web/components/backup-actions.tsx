@@ -4,6 +4,7 @@ import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import type { BackupView, RestoreView } from '#services/api/schemas-data.ts';
 import { backupTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
+import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { awaitData } from '../state/restored-data.ts';
 import { Action } from './forms.tsx';
@@ -28,44 +29,59 @@ function Cost({ set, id }: Pick<Props['backup'], 'set' | 'id'>) {
   );
 }
 
-/** Returns all data to a backup, or discards a branch or a manual backup. */
-export function BackupActions({ backup, onDone }: Props) {
-  const { set, id, kind, pinned, newest, isUndoPoint } = backup;
+function Restore({ backup, onDone }: Props) {
+  const { set, id, kind } = backup;
+  const isBranch = kind === 'branch';
+  return (
+    <Action
+      label={isBranch ? 'Use this data' : 'Restore'}
+      done={isBranch ? 'Data restored' : 'Backup restored'}
+      run={async (form) => {
+        await verifyIfChecked(form, [{ set }]);
+        const done = await call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true });
+        onDone?.(done);
+        return { ...done, outcome: () => awaitData(done.into ?? set) };
+      }}
+    >
+      <p>
+        Return all data of {set} to {backupTime(backup)}? A running task restarts. Its current data is kept as{' '}
+        {UNDO_POINT_TEXT}.
+      </p>
+      <Cost set={set} id={id} />
+    </Action>
+  );
+}
+
+function Discard({ backup, onDone }: Props) {
+  const { set, id, kind, pinned, isUndoPoint } = backup;
   const isBranch = kind === 'branch';
   const noun = isUndoPoint ? 'Undo point' : isBranch ? 'Branch' : 'Backup';
   return (
+    <Action
+      label="Discard"
+      destructive
+      done={`${noun} discarded`}
+      run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=${String(isBranch)}`).then(onDone)}
+    >
+      <p>
+        Delete the {noun.toLowerCase()} of {backupTime(backup)}? The present data stays.{' '}
+        {isUndoPoint || (isBranch && pinned)
+          ? 'So does a backup with this data. Other data stays in the trash for seven days.'
+          : `The ${kind} stays in the trash for seven days.`}
+      </p>
+    </Action>
+  );
+}
+
+/** A stack goes back as a whole, through its history. Only the writes that a failover left behind are in none of its points. */
+export function BackupActions(props: Props) {
+  const { set, kind, pinned, newest, isUndoPoint } = props.backup;
+  const isBranch = kind === 'branch';
+  const isOfStack = useCluster().tasks.some(({ name, stack }) => stack && name === set.replace(/\.\d+$/, ''));
+  return (
     <>
-      <Action
-        label={isBranch ? 'Use this data' : 'Restore'}
-        done={isBranch ? 'Data restored' : 'Backup restored'}
-        run={async (form) => {
-          await verifyIfChecked(form, [{ set }]);
-          const done = await call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true });
-          onDone?.(done);
-          return { ...done, outcome: () => awaitData(done.into ?? set) };
-        }}
-      >
-        <p>
-          Return all data of {set} to {backupTime(backup)}? A running task restarts. Its current data is kept as{' '}
-          {UNDO_POINT_TEXT}.
-        </p>
-        <Cost set={set} id={id} />
-      </Action>
-      {(isBranch || (pinned && !newest)) && (
-        <Action
-          label="Discard"
-          destructive
-          done={`${noun} discarded`}
-          run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=${String(isBranch)}`).then(onDone)}
-        >
-          <p>
-            Delete the {noun.toLowerCase()} of {backupTime(backup)}? The present data stays.{' '}
-            {isUndoPoint || (isBranch && pinned)
-              ? 'So does a backup with this data. Other data stays in the trash for seven days.'
-              : `The ${kind} stays in the trash for seven days.`}
-          </p>
-        </Action>
-      )}
+      {(!isOfStack || (isBranch && !isUndoPoint)) && <Restore {...props} />}
+      {(isBranch || (pinned && !newest)) && <Discard {...props} />}
     </>
   );
 }

@@ -5,6 +5,12 @@ import { lazy } from './lazy.tsx';
 export const Edit = lazy(() => import('../pages/edit.tsx'), 'Edit');
 export const StackRevisions = lazy(() => import('../pages/stack-revisions.tsx'), 'StackRevisions');
 
+export const HistoryLink = ({ stack, label = 'History' }: { stack: string; label?: string }) => (
+  <a class="button" href={href('stacks', stack, 'history')}>
+    {label}
+  </a>
+);
+
 export const EditLink = ({ to, name }: { to: 'tasks' | 'stacks'; name: string }) =>
   can('operator') ? (
     <a class="button" href={href(to, name, 'edit')}>

@@ -33,7 +33,7 @@ function StartCopy({ stack }: { stack: string }) {
       <Field
         label="Data from"
         name="at"
-        hint="Empty for the newest backups. Or an age such as 2h, a date, or a time from a Backups tab."
+        hint="Empty for the newest backups. Or a time such as yesterday, 2h or a date."
       />
       <Field label="Ends after" name="for" initial="1h" required />
     </Action>
@@ -90,6 +90,23 @@ export function CopyDetails({ name, stack }: { name: string; stack: string }) {
         }}
       />
       <Notes notes={copy.notes} of="it" />
+    </Card>
+  );
+}
+
+/** A copy that was started from the history. It shows nothing once that has ended. */
+export function CopyPreview({ name }: { name: string }) {
+  const copy = useList<CopyView>('/v1/copies').items.find((one) => one.name === name);
+  if (copy === undefined) return null;
+  return (
+    <Card title="Temporary copy" actions={<EndCopy name={name} />}>
+      <p>
+        <Link to="stacks" name={name} /> has the data of {dataTime(copy)}. The real stack goes on.
+      </p>
+      <p>
+        <StateWithReason state={copy.state} reason={copy.problem} />
+      </p>
+      {copy.state !== 'starting' && copy.ports.length > 0 && <Ports copy={copy} />}
     </Card>
   );
 }

@@ -71,7 +71,6 @@ export function Difference({ before, after }: { before: Project; after: Project 
 }
 
 interface Props {
-  label: string;
   plan: Planned;
   deployed: Deployed;
   planAgain: () => void;
@@ -83,7 +82,7 @@ const effectsOf = ({ steps, blocked, leftData }: FilesDeployed): string =>
   JSON.stringify([blocked, leftData, steps.map(({ task, action, fields }) => [task, action, fields])]);
 
 /** Deploys the request that was planned, and only if its effects are still those shown. */
-function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
+function PlanForm({ plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
   const { request, name, steps, mounts = [] } = plan;
   const after = { variables: {}, ...request };
   const deploy = async (asUpdate: boolean, isTried: boolean, mayLeaveData: boolean): Promise<void> => {
@@ -115,7 +114,7 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
   )
     return <Empty>Nothing changes.</Empty>;
   return (
-    <Form label={label} onSubmit={submit}>
+    <Form label="Deploy" onSubmit={submit}>
       {plan.blocked && <Notice tone="bad">{plan.notAllowed ? 'No machine allows this yet.' : plan.blocked}</Notice>}
       {plan.leftData && (
         <>

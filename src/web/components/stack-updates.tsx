@@ -10,7 +10,6 @@ import { Action, Check, Field, textOf } from './forms.tsx';
 import { Card, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
 import { FailureLog, Notes, TrialOutcome } from './trial.tsx';
-import { VerifyCheck, verifyIfChecked } from './verify-check.tsx';
 
 const TRY = 'First run the new version on a copy of the data (--try)';
 
@@ -27,7 +26,7 @@ export function StackUpdates({ stack }: { stack: string }) {
   const { data } = useQuery<UpdatesView>(path);
   const newer = useCluster().tasks.filter((task) => task.stack === stack && task.newerImage);
   if (data === undefined) return null;
-  const { items, schedule, canRollBack, excluded, warnings } = data;
+  const { items, schedule, excluded, warnings } = data;
   const tried = items.find(({ trial }) => trial)?.trial;
   // The answer repeats the warnings that the dialog has shown.
   const send = (method: string, suffix: string, body?: object) => call(method, path + suffix, body).then(() => {});
@@ -79,24 +78,6 @@ export function StackUpdates({ stack }: { stack: string }) {
         <Check name="try" label={TRY} initial={schedule?.try} />
         {notes}
       </Action>
-      {canRollBack && (
-        <Action
-          label="Undo update"
-          done="Rollback started"
-          run={async (form) => {
-            const withData = form.has('data');
-            if (withData) await verifyIfChecked(form, items.find(({ backups }) => backups.length > 0)?.backups ?? []);
-            await send('POST', '/rollback', { withData });
-          }}
-        >
-          <p>
-            Return all services to the images and files from before the latest update? They may not read data that it
-            converted.
-          </p>
-          <Check name="data" label="Also restore the data from before it, and keep newer data as a branch" />
-          <VerifyCheck isOptional />
-        </Action>
-      )}
     </>
   );
   return (

@@ -4,6 +4,7 @@ import { ago } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useList, useQuery } from '../state/query.ts';
 import { can } from '../state/session.ts';
+import { HistoryLink } from './edit-link.tsx';
 import { Action } from './forms.tsx';
 import { Card, Loaded } from './layout.tsx';
 import { Table } from './table.tsx';
@@ -16,11 +17,12 @@ function Plan({ path }: { path: string }) {
 }
 
 function Actions({ entry }: { entry: TrashView }) {
-  const { id, name, hasLiveFolders } = entry;
+  const { id, kind, name, hasLiveFolders } = entry;
   const path = v1`/trash/${id}`;
   const done = `${name} is back from the trash${hasLiveFolders ? `. ${LIVE_FOLDERS_HINT}` : ''}`;
   return (
     <div class="chips">
+      {kind === 'stack' && <HistoryLink stack={name} />}
       <Action label="Restore" done={done} run={() => call('POST', `${path}/restore`)}>
         <p>
           Bring back the {describeSubject(entry)} ({describeContents(entry)})?

@@ -10,6 +10,7 @@ import type {
   Versions,
 } from '#features/data/backup-files/schemas.ts';
 import { describeFuller, fullerVersions } from '#features/data/backup-files/text.ts';
+import { describeKeptFor } from '#model/kept-backups.ts';
 import { DownloadFile, dataChanges, describeFile, isPicture, RestoreFiles } from '../components/file-actions.tsx';
 import { FileRow, type Row, SelectAll } from '../components/file-rows.tsx';
 import { Empty, Loaded, Notice } from '../components/layout.tsx';
@@ -71,9 +72,9 @@ export function useFiles<T>(set: string, what: string, query: Record<string, str
 }
 
 export function describeSnapshot(snapshot: SnapshotView): string {
-  const { id, kind, newest, pinned, isUndoPoint } = snapshot;
+  const { id, kind, newest, keptFor, isUndoPoint } = snapshot;
   const notes = {
-    backup: pinned ? ' (manual)' : '',
+    backup: keptFor ? ` (${describeKeptFor(keptFor)})` : '',
     branch: isUndoPoint ? ' (undo point)' : ' (branch)',
     offsite: ` (${id.split('@')[0]})`,
   };

@@ -225,7 +225,6 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
           </>
         ) : plan && deployed ? (
           <StackPlan
-            label="Deploy"
             {...{ plan, deployed, setDeploying }}
             planAgain={check.planAgain}
             onDeployed={() => save(undefined)}

@@ -1,7 +1,7 @@
 import type { StackView } from '#features/applications/compose/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
 import { CopyNotice } from '../components/copy-notice.tsx';
-import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
+import { Edit, EditLink, HistoryLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
 import { Repositories, StackGit } from '../components/git.tsx';
@@ -22,11 +22,13 @@ import { href, navigate } from '../state/router.ts';
 import { TaskSections } from './task.tsx';
 
 const StackCopies = lazy(() => import('../components/stack-copies.tsx'), 'StackCopies');
+const StackHistory = lazy(() => import('../components/stack-history.tsx'), 'StackHistory');
+const HistoryPage = lazy(() => import('../components/stack-history.tsx'), 'HistoryPage');
 const CopyDetails = lazy(() => import('../components/stack-copies.tsx'), 'CopyDetails');
 
 const RemovedStacks = ({ names, withoutData }: { names: string[]; withoutData: string[] }) => (
   <Card title="Removed stacks">
-    <p>Edit one to deploy its files again.</p>
+    <p>To start one again, go back to a point of its history, or edit its files.</p>
     <Table
       rows={names}
       id={(name) => name}
@@ -35,6 +37,7 @@ const RemovedStacks = ({ names, withoutData }: { names: string[]; withoutData: s
         Data: (name) => (withoutData.includes(name) ? 'none, so it would start empty' : 'kept'),
         Actions: (name) => (
           <div class="chips">
+            <HistoryLink stack={name} />
             <EditLink to="stacks" name={name} />
             <Action
               label="Delete"
@@ -88,12 +91,15 @@ export function Stacks() {
 
 type Props = { name: string; rest: string[] };
 
-export const Stack = (props: Props) =>
-  useCluster().tasks.some(({ stack }) => stack === props.name) || props.rest[0] === 'edit' ? (
-    <StackPage {...props} />
-  ) : (
-    <NotFound what={`stack named ${props.name}`} />
-  );
+/** A stack that is removed or deleted has only the views of its files and its history. */
+export function Stack({ name, rest }: Props) {
+  const tasks = useCluster().tasks.filter(({ stack }) => stack === name);
+  const view = tasks.some((task) => task.copyOf || task.name === rest[0]) ? undefined : rest[0];
+  if (view === 'edit') return <Edit kind="stacks" name={name} />;
+  if (view === 'history') return <HistoryPage name={name} />;
+  if (view === 'revisions') return <StackRevisions name={name} />;
+  return tasks.length > 0 ? <StackPage name={name} rest={rest} /> : <NotFound what={`stack named ${name}`} />;
+}
 
 function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
   const path = v1`/stacks/${name}`;
@@ -101,8 +107,6 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
   const tasks = useCluster().tasks.filter(({ stack }) => stack === name);
   const task = tasks.find((one) => one.name === selected);
   const copyOf = tasks[0]?.copyOf;
-  if (selected === 'edit' && !task && !copyOf) return <Edit kind="stacks" name={name} />;
-  if (selected === 'revisions' && !task && !copyOf) return <StackRevisions name={name} />;
   return (
     <>
       {copyOf ? (
@@ -113,7 +117,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
         </>
       ) : (
         <Heading title={name}>
-          <a href={href('stacks', name, 'revisions')}>Revisions</a>
+          <HistoryLink stack={name} />
           <EditLink to="stacks" name={name} />
           <Lifecycle kind="stack" targets={[stackTarget({ name })]} onRemoved={() => navigate('stacks')} />
         </Heading>
@@ -149,6 +153,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
       </Card>
       {!copyOf && (
         <>
+          {!task && <StackHistory stack={name} />}
           <StackGit stack={name} />
           <StackUpdates stack={name} />
           <StackCopies stack={name} />

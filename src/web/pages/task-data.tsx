@@ -1,9 +1,11 @@
 import type { RevisionView } from '#features/applications/rolling-updates/schemas.ts';
+import { describeKeptFor } from '#model/kept-backups.ts';
 import { describeCopies } from '#services/api/copies-text.ts';
 import { describeKind } from '#services/api/lost-writes-text.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import type { BackupView, VolumeView } from '#services/api/schemas-data.ts';
 import { BackupActions } from '../components/backup-actions.tsx';
+import { HistoryLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Check } from '../components/forms.tsx';
 import { Badge, Card, Facts, Notice, StateWithReason } from '../components/layout.tsx';
@@ -23,6 +25,14 @@ export const Backups = ({ task }: { task: TaskView }) => (
     <BackupList task={task} />
   </>
 );
+
+/** One service on earlier data or an earlier image may not fit the others. */
+const WayBack = ({ task: { stack } }: { task: TaskView }) =>
+  stack ? (
+    <p class="chips">
+      The services of {stack} go back together. <HistoryLink stack={stack} label={`History of ${stack}`} />
+    </p>
+  ) : null;
 
 /** A held off-site snapshot has no row, so the button is above the list. */
 function Holds({ owner, reasons }: { owner: string; reasons: string[] }) {
@@ -54,6 +64,7 @@ function BackupList({ task }: { task: TaskView }) {
   );
   return (
     <Card title="Backups" actions={(data || task.group) && backUp}>
+      <WayBack task={task} />
       {data?.held && <Holds owner={owner} reasons={data.held.map(({ reason }) => reason)} />}
       <Facts
         items={{
@@ -75,7 +86,8 @@ function BackupList({ task }: { task: TaskView }) {
           Replica: (one) => one.slot,
           Kind: (one) => (
             <>
-              <Badge state={describeKind(one)} /> {one.pinned && <Badge state="manual" />}{' '}
+              <Badge state={describeKind(one)} />{' '}
+              {one.keptFor && <span class="badge plain">{describeKeptFor(one.keptFor)}</span>}{' '}
               {one.held && <Badge state="held" />} <small>{one.reason}</small>
             </>
           ),
@@ -99,10 +111,12 @@ function BackupList({ task }: { task: TaskView }) {
   );
 }
 
-export function Revisions({ task: { name } }: { task: TaskView }) {
+export function Revisions({ task }: { task: TaskView }) {
+  const { name, stack } = task;
   const query = useList<RevisionView>(v1`/tasks/${name}/history`);
   return (
     <Card title="Revisions">
+      <WayBack task={task} />
       <LoadedTable
         query={query}
         rows={query.items.toReversed()}
@@ -114,6 +128,7 @@ export function Revisions({ task: { name } }: { task: TaskView }) {
           Image: (one) => one.image || NONE,
           Change: (one) => one.change,
           Actions: (one) =>
+            !stack &&
             one !== query.items.at(-1) && (
               <Action
                 label="Roll back"

@@ -84,8 +84,8 @@ async function expectDifference(removed: string[], added: string[]): Promise<voi
   await expect.poll(() => Promise.all([lines('.cm-deletedLine'), lines('.cm-changedLine')])).toEqual([removed, added]);
 }
 
-async function deploy(label = 'Deploy'): Promise<void> {
-  await button(label).click();
+async function deploy(): Promise<void> {
+  await button('Deploy').click();
   await card('Services').waitFor();
 }
 
@@ -115,7 +115,7 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
   });
   afterAll(() => Promise.all([browser?.close(), cluster?.dispose()]));
 
-  it('deploys a pasted file, changes one line later, shows the difference and rolls back', async () => {
+  it('deploys a pasted file, changes one line later, shows the difference and goes back', async () => {
     await go('deploy/compose');
     await paste(FILE);
     await see('Not set: PASSWORD');
@@ -147,17 +147,18 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     expect((await stored()).files[0]?.text).toBe(FILE.replace('1.27', '1.28'));
     expect((await specOf('shop-web')).image).toBe('nginx:1.28');
 
-    await follow('Revisions');
+    await follow('Compare files');
     await expectDifference(['image: nginx:1.27'], ['image: nginx:1.28']);
     await checkView('revisions');
-    await follow('Roll back to 1');
-    await see('Data is not rolled back');
-    await step('web', 'replace');
-    await expectDifference(['image: nginx:1.28'], ['image: nginx:1.27']);
-    await checkView('rollback');
-    await deploy('Roll back');
+    await follow('History');
+    await card('History').getByRole('listitem').getByRole('button', { name: 'Go back' }).first().click();
+    await see('Its Compose files go back to revision 1');
+    await checkView('go-back');
+    await page.locator('dialog [type=submit]').click();
+    await see('shop is back as it was');
     expect(await stored()).toMatchObject({ revision: 3, files: [{ text: FILE }, {}] });
     expect(await specOf('shop-web')).toEqual(first);
+    await follow('Back to shop');
   });
 
   it('audits the deployments, but not the checks while typing', async () => {
@@ -300,8 +301,11 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     expect(await drafts()).not.toContain('swordfish');
     await button('Sign in').click();
     await see('wall · viewer');
-    await go('stacks/shop/revisions?rollback=1');
+    await go('stacks/shop/revisions?from=1');
     await see('(current)');
-    expect(await page.locator('main :is(button, select, .code, [href*=rollback])').count()).toBe(0);
+    expect(await page.locator('main :is(button, select, .code)').count()).toBe(0);
+    await follow('History');
+    await see('Today');
+    expect(await card('History').locator('button, input, a').count()).toBe(0);
   });
 });

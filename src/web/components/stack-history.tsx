@@ -1,0 +1,221 @@
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import type { CopyView } from '#features/applications/stack-copies/schemas.ts';
+import type { GoBackResult, StackPoint, StackPoints } from '#features/applications/stack-history/schemas.ts';
+import { parseTime } from '#model/typed-time.ts';
+import { clockTime, count, dateTime, dayOf } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { cluster, useCluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { href } from '../state/router.ts';
+import { can } from '../state/session.ts';
+import '../styles/history.css';
+import { Action, textOf } from './forms.tsx';
+import { Card, type Children, Empty, Heading, Loaded, Notice } from './layout.tsx';
+import { CopyPreview } from './stack-copies.tsx';
+
+// The points of a stack's history, each of which is its files, images and data together.
+
+const REFRESH_MS = 3000;
+
+/** A row, or the time that the user has typed. */
+type Choice = { readonly point: string } | { readonly time: string };
+/** What the last action has led to. */
+type Outcome = { readonly copy: string } | { readonly restore: GoBackResult };
+
+interface Props {
+  stack: string;
+  onDone: (outcome: Outcome) => void;
+}
+
+async function requestFor(choice: Choice): Promise<{ point: string } | { atMs: number }> {
+  if ('point' in choice) return choice;
+  return { atMs: Math.floor((await parseTime('Time', choice.time, 'end', cluster.value?.now ?? Date.now())).atMs) };
+}
+
+const restore = (stack: string, body: object, signal?: AbortSignal) =>
+  call<GoBackResult>('POST', v1`/stacks/${stack}/history/restore`, body, signal);
+
+async function dryRun(key: string, signal: AbortSignal): Promise<GoBackResult> {
+  const { stack, choice } = JSON.parse(key) as { stack: string; choice: Choice };
+  return await restore(stack, { ...(await requestFor(choice)), dryRun: true }, signal);
+}
+
+/** It adds its point to the form, so that a typed time restores the point that was shown. */
+function Plan({ stack, choice }: { stack: string; choice: Choice }) {
+  const query = useQuery(JSON.stringify({ stack, choice }), { load: dryRun, everyMs: Number.POSITIVE_INFINITY });
+  return (
+    <Loaded query={query}>
+      {({ point, changes, warnings }) => (
+        <>
+          <input type="hidden" name="point" value={point.id} />
+          <p>{changes[0]}</p>
+          <ul class="problems">
+            {changes.slice(1).map((line) => (
+              <li key={line}>{line}</li>
+            ))}
+          </ul>
+          {warnings.length > 0 && <Notice>{warnings.join('\n')}</Notice>}
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function GoBack({ stack, choice, onDone, label = 'Go back' }: Props & { choice: Choice; label?: string }) {
+  const run = async (form: FormData): Promise<GoBackResult> => {
+    if (!form.has('point')) throw new Error('Nothing was changed, because there is no plan yet.');
+    const done = await restore(stack, { point: textOf(form, 'point') });
+    onDone({ restore: done });
+    return done;
+  };
+  return (
+    <Action label={label} done={`${stack} is restored`} run={run}>
+      <Plan stack={stack} choice={choice} />
+    </Action>
+  );
+}
+
+function Actions({ stack, choice, onDone }: Props & { choice: Choice }) {
+  const look = async (): Promise<void> => {
+    const { name } = await call<CopyView>('POST', v1`/stacks/${stack}/copies`, await requestFor(choice));
+    onDone({ copy: name });
+  };
+  return (
+    <div class="chips">
+      <Action label="Look at it" done="A temporary copy is starting" run={look} />
+      <GoBack stack={stack} choice={choice} onDone={onDone} />
+    </div>
+  );
+}
+
+function AtTime(props: Props) {
+  const [time, setTime] = useState('yesterday');
+  return (
+    <div class="point">
+      <label>
+        As it was <input value={time} autocapitalize="off" onInput={(event) => setTime(event.currentTarget.value)} />
+        <small>Such as yesterday 18:00, or 2 hours ago</small>
+      </label>
+      <Actions {...props} choice={{ time }} />
+    </div>
+  );
+}
+
+const Point = ({
+  point: { id, at, description, revision, dataAt, isInTrash },
+  ...props
+}: Props & { point: StackPoint }) => (
+  <li class="point">
+    <div>
+      <time title={dateTime(at)}>{clockTime(at)}</time> {description}
+      <small>
+        {dataAt === null ? 'Without data' : `Data of ${dateTime(dataAt)}`}
+        {isInTrash && ', in the trash'}
+        {revision !== null && !isInTrash && can('operator') && (
+          <>
+            {' · '}
+            <a href={`${href('stacks', props.stack, 'revisions')}?from=${revision}`}>Compare files</a>
+          </>
+        )}
+      </small>
+    </div>
+    <Actions {...props} choice={{ point: id }} />
+  </li>
+);
+
+/** Of the routine backups, only the day's last one is shown at first. */
+function Day({ name, points, isFirst, ...props }: Props & { name: string; points: StackPoint[]; isFirst: boolean }) {
+  const [showsAll, setShowsAll] = useState(false);
+  const folded = showsAll ? [] : points.filter(({ kind }) => kind === 'backup').slice(1);
+  return (
+    <details open={isFirst}>
+      <summary>
+        {name} <small>{count(points.length, 'point')}</small>
+      </summary>
+      <ol>{points.map((point) => !folded.includes(point) && <Point key={point.id} point={point} {...props} />)}</ol>
+      {folded.length > 0 && (
+        <button type="button" onClick={() => setShowsAll(true)}>
+          Show {count(folded.length, 'more backup')}
+        </button>
+      )}
+    </details>
+  );
+}
+
+function Days({ items, warnings, ...props }: Props & StackPoints) {
+  const { now } = useCluster();
+  // A routine backup may expire at any time, and its row would take its open dialog with it.
+  const shown = useRef(items);
+  if (!document.querySelector('dialog[open]')) shown.current = items;
+  const days = [...Map.groupBy(shown.current, ({ at }) => dayOf(at, now))];
+  return (
+    <>
+      {warnings.length > 0 && <Notice>{warnings.join('\n')}</Notice>}
+      {days.length === 0 && <Empty>There is nothing to go back to yet.</Empty>}
+      {days.map(([name, points], i) => (
+        <Day key={name} name={name} points={points} isFirst={i === 0} {...props} />
+      ))}
+    </>
+  );
+}
+
+/** The row that led to it may be far down the list. */
+function InView({ children }: Children) {
+  const ref = useRef<HTMLDivElement>(null);
+  // A dialog that closes scrolls to its button.
+  useLayoutEffect(() => void requestAnimationFrame(() => ref.current?.scrollIntoView()), []);
+  return (
+    <div ref={ref} class="outcome">
+      {children}
+    </div>
+  );
+}
+
+const Restored = ({ point, undo, ...props }: Props & GoBackResult) => (
+  <Notice tone="good">
+    <div class="point">
+      <p>
+        {props.stack} is back as it was at {dateTime(point.at)}.
+      </p>
+      {undo !== null && <GoBack label="Undo" choice={{ point: undo }} {...props} />}
+    </div>
+  </Notice>
+);
+
+export function StackHistory({ stack }: { stack: string }) {
+  const query = useQuery<StackPoints>(v1`/stacks/${stack}/history`, { everyMs: REFRESH_MS });
+  const [outcome, onDone] = useState<Outcome>();
+  return (
+    <Card title="History">
+      <div class="points">
+        {can('operator') && (
+          <p>Look at an earlier state in a temporary copy, or go back to its files, images and data together.</p>
+        )}
+        {outcome && (
+          <InView key={JSON.stringify(outcome)}>
+            {'copy' in outcome ? (
+              <CopyPreview name={outcome.copy} />
+            ) : (
+              <Restored {...outcome.restore} stack={stack} onDone={onDone} />
+            )}
+          </InView>
+        )}
+        {can('operator') && <AtTime stack={stack} onDone={onDone} />}
+        <Loaded query={query}>{(points) => <Days {...points} stack={stack} onDone={onDone} />}</Loaded>
+      </div>
+    </Card>
+  );
+}
+
+/** It also serves stacks that are removed or deleted, which have no page of their own. */
+export function HistoryPage({ name }: { name: string }) {
+  const exists = useCluster().tasks.some(({ stack }) => stack === name);
+  return (
+    <>
+      <Heading title={`History of ${name}`}>
+        {exists ? <a href={href('stacks', name)}>Back to {name}</a> : <a href={href('stacks')}>Back to Stacks</a>}
+      </Heading>
+      <StackHistory stack={name} />
+    </>
+  );
+}
