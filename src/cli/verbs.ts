@@ -11,7 +11,12 @@ const loadUpAndDown = async () => (await import('./commands/up-down.ts')).upAndD
 async function loadCompose() {
   const { composeCommands } = await import('#features/applications/compose/cli.ts');
   const { updateCommand } = await import('#features/applications/stack-updates/cli.ts');
-  return (program: Command) => composeCommands(program, updateCommand);
+  const { renameCommand } = await import('#features/applications/stack-rename/cli.ts');
+  return (program: Command) =>
+    composeCommands(program, (compose, projectName) => {
+      updateCommand(compose, projectName);
+      renameCommand(compose, projectName);
+    });
 }
 
 /** By help heading. Only the verb that was typed is loaded, so import nothing here statically. */

@@ -34,6 +34,7 @@ import { jobsCore } from './compute/jobs/core.ts';
 import { chainsCore } from './compute/chains/core.ts';
 import { stackCopiesCore } from './applications/stack-copies/core.ts';
 import { stackHistoryCore } from './applications/stack-history/core.ts';
+import { stackRenameCore } from './applications/stack-rename/core.ts';
 import { stackUpdatesCore } from './applications/stack-updates/core.ts';
 import { strategiesCore } from './compute/strategies/core.ts';
 import { trashCore } from './data/trash/core.ts';
@@ -81,4 +82,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   sitesCore,
   lifecycleHooksCore,
   stackHistoryCore,
+  stackRenameCore,
 ];

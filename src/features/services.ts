@@ -10,6 +10,7 @@ import { createCapacityService } from './cluster/capacity/service.ts';
 import { createCodeRunService } from './compute/code-runs/service.ts';
 import { createChainService } from './compute/chains/service.ts';
 import { createStackHistoryService } from './applications/stack-history/service.ts';
+import { createStackRenameService } from './applications/stack-rename/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
 import {
   createCopyDataService,
@@ -171,6 +172,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createComposeService(ctx, projectVolumes.transfers),
     createStackUpdateService(ctx, images.operations, projectVolumes.transfers, copies.tryUpdate),
     createStackHistoryService(images, projectVolumes.transfers),
+    createStackRenameService({ blobs, partsIn: projectVolumes.transfers.partsIn }),
     createGitService(ctx, projectVolumes.transfers, STACK_LOOKUPS),
     copies,
     projectVolumes,

@@ -65,6 +65,8 @@ export interface DataTrees {
    * It needs only the index of `root`, and shares its content.
    */
   select(root: ChunkId, paths: readonly string[], signal: AbortSignal): Promise<ChunkId>;
+  /** Stores snapshots that differ from `roots` only in names. It needs only their roots, and the index of `folders.part`. */
+  rename(renaming: TreeRenaming, signal: AbortSignal): Promise<Map<ChunkId, RenamedTree>>;
   /** The snapshot's files in path order. */
   list(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeFile[]>;
   read(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
@@ -306,6 +308,20 @@ export interface TreeMeasure {
   readonly sizeBytes: number;
   /** If two scans give the same, nothing was changed between them. Absent if a change is too recent to prove that. */
   readonly fingerprint?: string;
+}
+
+export interface TreeRenaming {
+  readonly roots: readonly ChunkId[];
+  /** The new names of parts, by their present ones. */
+  readonly parts: ReadonlyMap<string, string>;
+  /** In this part, every name at the top begins with `from`, which is replaced. */
+  readonly folders: { readonly part: string; readonly from: string; readonly to: string };
+}
+
+export interface RenamedTree {
+  readonly root: ChunkId;
+  /** Those that the former snapshot lacks. */
+  readonly chunks: readonly ChunkId[];
 }
 
 export interface CaptureRequest extends TreeSelection {

@@ -242,6 +242,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       await Promise.all([reader.call('ready', undefined, NEVER), ...all]);
     },
     chunksOf: (root, signal, than) => reader.stream('chunksOf', { root, than }, signal),
+    rename: (renaming, signal) => reader.call('rename', renaming, signal),
     select: (root, paths, signal) => reader.call('select', { root, path: paths }, signal),
     list: (root, signal) => reader.stream('list', root, signal),
     read: (root, path, signal) => reader.stream('read', { root, path }, signal),

@@ -15,6 +15,8 @@ import type {
   UpdateResult,
   UpdateSize,
   WalkedPath,
+  RenamedTree,
+  TreeRenaming,
 } from '#ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { type Chunker, chunkerFor } from '../chunks/chunker.ts';
@@ -40,6 +42,7 @@ import { moveSegmentedCache } from './segmented-cache.ts';
 import { recordRestored, recordUnchanged } from './restore-cache.ts';
 import { chunksOf, indexChunksOf, list, partsOf, read, readAll, walk } from './reading.ts';
 import { type ChunkInlet, RemoteContent } from './remote-content.ts';
+import { renameTrees } from './renaming.ts';
 import { select } from './selection.ts';
 import { trimHeap } from './system-calls.ts';
 import { applyUpdate } from './update.ts';
@@ -181,6 +184,10 @@ export class TreeWorkerMethods {
 
   select({ root, path }: InTree<readonly string[]>): ChunkId {
     return select(this.#chunks, root, path);
+  }
+
+  rename(renaming: TreeRenaming): Map<ChunkId, RenamedTree> {
+    return renameTrees(this.#chunks, renaming);
   }
 
   list(root: ChunkId): Generator<readonly TreeFile[], void, undefined> {

@@ -17,7 +17,17 @@ import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask }
 
 export { checkDeployment, DeployBody, deploymentCommands, deployStack, dropStagedParts } from './core/commands.ts';
 export { removeStack } from './core/removal.ts';
-export { presentRevision, recordEvent, reservedFiles, revisionsOf } from './core/revisions.ts';
+export {
+  fileParts,
+  partKeys,
+  presentRevision,
+  recordEvent,
+  reservedFiles,
+  revisions,
+  revisionsOf,
+} from './core/revisions.ts';
+export { bindImports, importedPaths } from './core/bind-imports.ts';
+export { oneShotStarts } from './core/one-shots.ts';
 export { withMachines } from './core/machine-ties.ts';
 export { sharedFolders, stacksUsing } from './core/shared-folders.ts';
 export { holdersVersion } from './core/adoption.ts';

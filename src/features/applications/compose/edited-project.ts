@@ -142,3 +142,18 @@ export function volumesOfFiles({ name, stored }: Pick<EditedProject, 'name' | 's
     }
   return {};
 }
+
+/** Empty if the files cannot be read. */
+export function namesInFiles({ name, stored }: Pick<EditedProject, 'name' | 'stored'>): string[] {
+  const options = { ...storedOptions(name, stored), maxSize: MAX_EXPANDED_SIZE };
+  for (const profiles of [['*'], options.profiles])
+    try {
+      const { volumes, networks, secrets, configs } = loadProject({ ...options, profiles }).model;
+      return [volumes, networks, secrets, configs].flatMap((all) =>
+        Object.values(all ?? {}).flatMap((one) => one?.name ?? []),
+      );
+    } catch (error) {
+      if (!(error instanceof TaskOrgError)) throw error;
+    }
+  return [];
+}

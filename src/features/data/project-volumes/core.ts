@@ -24,7 +24,7 @@ import {
 } from './core/edits.ts';
 import { releaseShipped, shippedController } from './core/shipped.ts';
 
-export { discardEditsOf, presentSeed, SETTLED_MS, withEdits } from './core/edits.ts';
+export { bindEdits, bindHomes, discardEditsOf, presentSeed, SETTLED_MS, withEdits } from './core/edits.ts';
 export { shippedRefusal, storedShippedSeeds } from './core/shipped.ts';
 export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './core/transfer.ts';
 

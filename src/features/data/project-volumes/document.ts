@@ -41,6 +41,7 @@ export {
   type KnownVolumes,
   mayBeBindOf,
   seedPrefix,
+  validName,
 } from './names.ts';
 
 // From a project's named volumes and relative binds to task fields. Pure.

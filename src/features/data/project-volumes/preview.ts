@@ -15,6 +15,7 @@ import { STATE_FILE, volumeStateOf } from './delivery.ts';
 import { isAdoptedSeed } from './document.ts';
 import { DIRECTORY, Entries, looksDelivered, readManifest, type Tree } from './manifest.ts';
 import { planMerge } from './merge.ts';
+import { isSameSeed } from './names.ts';
 import { checksumsOf, mergeBase, readJsonIn, SEED_PART, withPaths } from './seed-files.ts';
 import { locateVolumes, newestOf, partsIn } from './stored-volumes.ts';
 
@@ -54,7 +55,7 @@ export async function previewDelivery(
 ): Promise<BindPreview> {
   const [holder] = bindHolders(ctx, project, volume);
   const isSettled = (present: string | undefined, isWithheld: unknown): boolean =>
-    present === seed && !isWithheld && choice !== 'use-project';
+    isSameSeed(present ?? '', seed) && !isWithheld && choice !== 'use-project';
   const order = choiceRecords.get(ctx.peer.state(), volume);
   const uploaded = holder?.seed ?? (order?.undoes && order.seed) ?? newestSeed(ctx.peer.state(), seed);
   if (isSettled(writable ? holder?.seed : uploaded, holder?.isWithheld)) return {};

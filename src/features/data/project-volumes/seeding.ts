@@ -19,6 +19,7 @@ import { isAdoptedSeed } from './document.ts';
 import { directoryTree, looksDelivered, readManifest } from './manifest.ts';
 import { type MergePlan, planMerge, planReplacement } from './merge.ts';
 import { copyMetadata } from './metadata.ts';
+import { isSameSeed } from './names.ts';
 import { checksumsOf, mergeBase, SEED_PART, withPaths } from './seed-files.ts';
 import { newestOf } from './stored-volumes.ts';
 
@@ -112,7 +113,7 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
   }
   const { id = randomBytes(6).toString('hex'), choice = 'merge' } = (order?.undoes ? undefined : order) ?? {};
   // A withheld delivery is tried again only on request, never because of a restart or a failover.
-  if (state.seed === seed && id !== order?.id) return isNew ? await commitDelivery(dir, state) : state;
+  if (isSameSeed(state.seed, seed) && id !== order?.id) return isNew ? await commitDelivery(dir, state) : state;
   const snapshot = newestOf(ctx, seed);
   if (snapshot === undefined)
     throw new TaskOrgError('not_found', `the project files ${seed} are not in the cluster`, {

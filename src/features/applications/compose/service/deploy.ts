@@ -2,6 +2,7 @@ import { lostWithSpecs } from '#core/backup/history-loss.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
+import { renamedStacks } from '#core/state/renamed-stacks.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
@@ -88,6 +89,7 @@ export async function deploy(
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
   expectNoCopy(peer.state(), name);
+  expectNotRenamed(peer.state(), name);
   expectAdoptionKept(peer.state(), name, request);
   const stale = revisionRefusal(peer.state(), name, request.revision);
   if (stale !== undefined) throw new TaskOrgError('refused', `stack ${name}: ${stale.reason}`);
@@ -268,6 +270,15 @@ function expectNoForeignData(state: ClusterState, stack: string, { name }: TaskS
         hint: `rename the service, or delete that stack with its data: task-org compose -p ${owners[0]} down -v`,
       },
     );
+}
+
+/** Its folder still has the former name, under which it would start a second time, without data. */
+function expectNotRenamed(state: ClusterState, name: string): void {
+  const { to } = renamedStacks.get(state, name) ?? {};
+  if (to === undefined) return;
+  throw new TaskOrgError('refused', `stack ${name} is now called ${to}`, {
+    hint: `set name: ${to} in the Compose file, or use -p ${to}; to free the name for another stack: task-org compose -p ${name} down -v`,
+  });
 }
 
 /** A client that does not know the choices would mount the folders of an adopted stack as they were under Docker. */

@@ -14,7 +14,7 @@ import { isProjectVolume, type KnownVolumes } from '#features/data/project-volum
 import type { LocalVolume, VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { findLeftData, isHostPath, serviceDataOf } from './left-data.ts';
 import type { PlanStep } from '../core/plan.ts';
-import { IDENTITY_VERSION, type ServiceData } from '../files-schemas.ts';
+import { IDENTITY_VERSION, type ServiceData, type StoredProject } from '../files-schemas.ts';
 import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import type { composeReaders } from '../worker.ts';
@@ -36,6 +36,10 @@ export async function knownVolumes(api: ApiContext, stack: string): Promise<Know
   const known = project.deployed?.volumes ?? (await read('volumes', { name: stack, stored: project }));
   return Object.fromEntries(Object.entries(known).filter(([volume]) => isProjectVolume(stack, volume)));
 }
+
+/** The names that the volumes, networks, secrets and configs of these files have in a project of this name. */
+export const declaredNames = (name: string, stored: StoredProject): Promise<string[]> =>
+  read('names', { name, stored });
 
 /** The services that run, and those that ran and are down. */
 export function servicesOf(api: ApiContext, stack: string): ServiceData[] {

@@ -37,7 +37,7 @@ import { keepBootUnit } from './boot-unit.ts';
 import { DeletionGuard, type GuardDeps } from './deletions.ts';
 import { readFolders } from './list-file.ts';
 import { linkToMountProcess, type MountLink } from './mount-process.ts';
-import { findVolume, withPlace } from './place.ts';
+import { afterRename, findVolume, withPlace } from './place.ts';
 import { Relay } from './relay.ts';
 import type { SourceDeps } from './source.ts';
 import { runTool, updateContainers } from './tools.ts';
@@ -70,6 +70,7 @@ export class Folders {
   #settled = new Set<string>();
   #errors: readonly string[] = [];
   readonly #inTurn = serialQueue();
+  readonly #unsubscribe: () => void;
 
   constructor(ctx: FeatureContext, api: ApiContext, sources: SourceDeps & GuardDeps, syncProcess: SyncProcess) {
     this.synced = new SyncedFolders({
@@ -83,6 +84,8 @@ export class Folders {
     this.#ctx = ctx;
     this.#api = api;
     for (const folder of readFolders(ctx.dataDir)) this.#start(withPlace(ctx.driver.peer.state(), folder));
+    this.#unsubscribe = api.notices.subscribe(({ type }) => type === 'records-changed' && this.#followRenames());
+    this.#followRenames();
     // The boot unit names the program of this release.
     this.#inTurn(() => this.#save(this.#folders()))
       .then(() => this.settle())
@@ -272,6 +275,19 @@ export class Folders {
     return errors;
   }
 
+  #followRenames(): void {
+    const renamed = (folder: Folder): Folder | undefined => afterRename(this.#ctx.driver.peer.state(), folder);
+    if (!this.#folders().some(renamed)) return;
+    this.#inTurn(async () => {
+      for (const known of this.#folders()) {
+        const folder = renamed(known);
+        if (folder === undefined) continue;
+        if (!isMount(known)) await this.synced.moveBase(known, folder);
+        await this.#put(folder, known);
+      }
+    }).catch((error: unknown) => this.#ctx.log.warn({ error: String(error) }, 'a folder has not followed its stack'));
+  }
+
   /** A bind's mount moves with a directory above it, such as the project's folder. */
   async #followMoves(): Promise<void> {
     const mounts = readMounts().filter(({ type, root }) => type === LIVE_FOLDER_TYPE && root === '/');
@@ -288,6 +304,7 @@ export class Folders {
 
   /** Disconnects all folders. They stay mounted, and return errors until an agent connects them again. */
   stop(): void {
+    this.#unsubscribe();
     for (const { folder, relay } of this.#entries.values()) {
       relay?.stop();
       void this.synced.stop(folder.directory);

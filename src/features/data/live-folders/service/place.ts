@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import { adoptionPhase } from '#core/state/adoptions.ts';
+import { renamedStacks, renamedTask } from '#core/state/renamed-stacks.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -78,6 +79,22 @@ export function withPlace(state: ClusterState, folder: Folder): Folder {
   }
 }
 
+/** The folder under the new name of its stack. Undefined unless that was renamed. */
+export function afterRename(state: ClusterState, folder: Folder): Folder | undefined {
+  const { stack, task, volume, place } = folder;
+  const renamed = stack === undefined ? undefined : renamedStacks.get(state, stack);
+  if (stack === undefined || renamed === undefined) return undefined;
+  const { to, volumes } = renamed;
+  const holder = place && renamedTask(stack, to, place.holder);
+  return {
+    ...folder,
+    stack: to,
+    task: renamedTask(stack, to, task),
+    ...(volume !== undefined && { volume: volumes[volume] ?? volume }),
+    ...(place && holder && { place: { ...place, holder, volume: volumes[place.volume] ?? place.volume } }),
+  };
+}
+
 const isEjected = (state: ClusterState, { stack }: Folder): boolean =>
   stack !== undefined && adoptionPhase(state, { stack }) === 'ejected';
 
@@ -91,6 +108,8 @@ export function hasLeft(state: ClusterState, folder: Folder, { holder, volume }:
 async function lookUp(state: ClusterState, stacks: StackLookups, folder: Folder): Promise<Place | DataGone> {
   const { stack } = folder;
   if (isEjected(state, folder)) return new DataGone('ejected');
+  if (afterRename(state, folder) !== undefined)
+    throw new TaskOrgError('busy', `stack ${stack} has just been renamed`, { retryable: true });
   const task = taskNamed(state, folder.task);
   if (folder.volume === undefined && task !== undefined) return findVolume(taskAt(task, 0).spec, folder.path);
   const { volume, subPath = '' } = folder.volume === undefined ? (folder.place ?? {}) : folder;

@@ -34,7 +34,7 @@ const Home = Closed({
 export const bindHomes = defineRecord({ prefix: 'mount-home', schema: Home, ...STORED });
 
 /** By a seed that specs name: the files that their read-only mounts get in its place. */
-const bindEdits = defineRecord({
+export const bindEdits = defineRecord({
   prefix: 'mount-edit',
   schema: Closed({ seed: Seed, at: Whole(), settled: Type.Optional(Seed) }),
   ...STORED,

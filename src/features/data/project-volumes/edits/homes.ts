@@ -5,6 +5,7 @@ import { readJson, writeWhole } from '#adapters/data-dir/data-dir.ts';
 import { readMounts } from '#adapters/host/mounts.ts';
 import { WorkerLink } from '#adapters/worker/worker-link.ts';
 import { whyNotRunnable } from '#core/state/adoptions.ts';
+import { renamedStacks } from '#core/state/renamed-stacks.ts';
 import { serialQueue } from '#driver/serial-queue.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
@@ -75,8 +76,7 @@ export class HomeFolders {
         const kept = [...this.#binds.values()].filter((one) => this.#isHome(one));
         this.#binds.clear();
         for (const bind of [...kept, ...binds]) this.#binds.set(bind.volume, bind);
-        const text = JSON.stringify({ version: 1, binds: [...this.#binds.values()] });
-        await writeWhole(join(this.#dataDir, HOMES_FILE), Buffer.from(text));
+        await this.#save();
       }
       await record();
       this.reconcile();
@@ -114,6 +114,7 @@ export class HomeFolders {
   /** Follows the folders that are the home of a bind that services read. Call this whenever the records change. */
   reconcile(): void {
     const state = this.#ctx.peer.state();
+    this.#followRenames();
     const read = new Set(state.tasks.values().flatMap(({ spec }) => (spec.oneOff ? [] : copiedBinds(spec).keys())));
     const isFollowed = (bind: LocalBind): boolean =>
       read.has(bind.volume) && this.#isHome(bind) && whyNotRunnable(state, bind.project) === undefined;
@@ -153,6 +154,24 @@ export class HomeFolders {
     this.#closing.abort();
     for (const follower of this.#followers.values()) follower.close();
     await this.#reader.close();
+  }
+
+  async #save(): Promise<void> {
+    const text = JSON.stringify({ version: 1, binds: [...this.#binds.values()] });
+    await writeWhole(join(this.#dataDir, HOMES_FILE), Buffer.from(text));
+  }
+
+  #followRenames(): void {
+    for (const bind of [...this.#binds.values()]) {
+      const renamed = renamedStacks.get(this.#ctx.peer.state(), bind.project);
+      const volume = renamed?.volumes[bind.volume];
+      if (renamed === undefined || volume === undefined) continue;
+      this.#binds.delete(bind.volume);
+      this.#binds.set(volume, { ...bind, project: renamed.to, volume });
+      this.#inTurn(() => this.#save()).catch((error: unknown) =>
+        this.#ctx.log.warn({ error: String(error) }, 'the folders of a renamed stack were not saved'),
+      );
+    }
   }
 
   #isHome({ volume, path }: LocalBind): boolean {
