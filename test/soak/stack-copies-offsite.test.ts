@@ -143,6 +143,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
     });
 
     it("has the snapshot's image, variables, secrets, files and data, after the stack was changed and then deleted", async () => {
+      await expect.poll(() => inside('shop', 'app', 'busybox cat /motd'), WAIT).toBe('edited motd');
       await lab.run(1, ['mkdir', disk]);
       const node = JSON.parse(await taskOrg('cluster', 'status', '--format', 'json')).self as string;
       await taskOrg('allow', 'add', disk);
@@ -165,7 +166,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
             'db',
             '/usr/lib/postgresql/*/bin/psql -XAt -h db -U postgres -c "select name from orders"',
           ),
-        }).toEqual({ notes: [], version: 'v1', files: 'old, old key, old motd\n', rows: 'old\n' });
+        }).toEqual({ notes: [], version: 'v1', files: 'old, old key, edited motd\n', rows: 'old\n' });
         await taskOrg('try', '--rm', name);
       }
       expect(await taskOrg('try', 'shop', '--check', '--offsite')).toContain('started from its');
