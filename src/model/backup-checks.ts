@@ -46,8 +46,10 @@ export const HoldSchema = Closed({
   damage: Type.Optional(Closed({ first: Str(512), count: Whole() })),
   /** The live folder whose files were deleted after this backup. Since version 12. */
   liveFolder: Type.Optional(Str(1024)),
-  /** Of a rewrite: exports up to this time are from before it. Since version 14. */
+  /** Of a loss: exports up to this time are from before it. Since version 14. */
   goodAt: Type.Optional(Whole()),
+  /** Of a loss: files that were modified since this time were in use. Since version 15. */
+  settledBefore: Type.Optional(Whole()),
 });
 export type Hold = Static<typeof HoldSchema>;
 

@@ -52,6 +52,12 @@ export const DataLossSchema = Closed({
   rewritten: DataSizeSchema,
   /** Other files whose content was overwritten or removed. */
   youngFiles: Whole(),
+  /** The bytes of the lost files that were not rewritten, each file counting for at most 1 % of the data. Since version 15, like the next. */
+  removedBytes: Type.Optional(Whole()),
+  /** The lower quartile of the lost files' modification times. */
+  modifiedAt: Type.Optional(Whole()),
+  /** By how much logs, caches and queues have shrunk. `files` includes those that a database has deleted. */
+  transient: Type.Optional(DataSizeSchema),
 });
 
 /** The host path whose backups a data set holds. Since version 15. */

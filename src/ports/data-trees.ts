@@ -37,8 +37,10 @@ export interface DataTrees {
   measureUpdate(from: ChunkId | undefined, root: ChunkId, signal: AbortSignal): Promise<UpdateSize>;
   /** Scans directories without reading any content. */
   measure(selection: TreeSelection, signal: AbortSignal): Promise<TreeMeasure>;
-  /** How much content of one snapshot the next has lost. Reads as little as `measureUpdate`. */
+  /** How much content of one snapshot the next has lost. Reads only index chunks. */
   measureLoss(request: LossRequest, signal: AbortSignal): Promise<DataLoss>;
+  /** Whether a later snapshot has the lost files of an earlier one again, each at its path. Reads only the index leaves that differ. */
+  hasFilesOf(request: FilesRequest, signal: AbortSignal): Promise<boolean>;
   /** The content chunks that an update needs, also those of moved files, which a resumed one writes. An id may occur twice. */
   updateChunks(from: ChunkId, root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
@@ -130,6 +132,15 @@ export interface LossRequest {
   readonly reference?: ChunkId;
   /** `root` may have been captured without the scan cache of `from`. */
   readonly isReread: boolean;
+}
+
+export interface FilesRequest {
+  readonly from: ChunkId;
+  readonly root: ChunkId;
+  /** Snapshots from between the two, which show what was lost. */
+  readonly between: readonly ChunkId[];
+  /** Files that were modified since this time (ms since 1970) are in use, and may have changed. */
+  readonly settledBefore: number;
 }
 
 export interface UpdateSize {

@@ -13,10 +13,10 @@ const range = (count: number, from = 0): number[] => Array.from({ length: count 
 const photo = (i: number): string => `photos/${i}.jpg`;
 const sizeOf = (data: ModelledData, i: number): number => data.files.get(photo(i))?.size ?? 0;
 const alarms = (data: ModelledData): number =>
-  data.story.state.events.filter(({ type }) => type === 'backup.rewritten').length;
+  data.story.state.events.filter(({ type }) => type === 'backup.rewritten' || type === 'backup.shrunk').length;
 
 /** 200 photos, and a database of one file that is written before each of six backups. */
-function library(ageMs: number, policy: Partial<BackupPolicy> = TIERED, version = 14) {
+function library(ageMs: number, policy: Partial<BackupPolicy> = TIERED, version?: number) {
   const data = new ModelledData(policy, version);
   for (const i of range(200)) data.write(photo(i));
   let good = data.backUp(SECOND);
@@ -156,22 +156,35 @@ describe('a rewrite', () => {
     expect([data.set.backups.at(-1)?.loss?.rewritten.files, data.loads < 10]).toEqual([1, true]);
   });
 
-  it.each([
-    ['half of the files are removed', (data: ModelledData) => range(100).map((i) => data.files.delete(photo(i)))],
-    ['one large file is overwritten', (data: ModelledData) => data.write('disk.img', 4e9)],
-  ])('is not reported if %s, but thinning leaves the backup from before for a week', (_what, change) => {
-    const { data } = library(30 * DAY);
-    data.write('disk.img', 4e9, data.now - 9 * DAY);
-    const good = data.backUp(MINUTE);
-    change(data);
-    data.backUp(MINUTE);
-    idle(data, 6);
-    expect([data.has(good), alarms(data)]).toEqual([true, 0]);
-    // No backup is taken meanwhile, as when they fail for lack of space.
-    data.now += 2 * DAY;
-    data.thin();
-    expect(data.has(good)).toBe(false);
+  it('is held by the rules of records version 14 while the cluster has that', () => {
+    const { data, good } = attacked(TIERED, 14);
+    expect([data.held, alarms(data), Object.keys(data.set.watch ?? {})]).toEqual([
+      [good],
+      1,
+      expect.not.arrayContaining(['slow']),
+    ]);
   });
+
+  it.each([
+    ['half of the files are removed', 14, (data: ModelledData) => range(100).map((i) => data.files.delete(photo(i)))],
+    ['one large file is overwritten', 14, (data: ModelledData) => data.write('disk.img', 4e9)],
+    ['one large file is overwritten', 15, (data: ModelledData) => data.write('disk.img', 4e9)],
+  ])(
+    'is not reported if %s (version %i), but thinning leaves the backup from before for a week',
+    (_what, version, change) => {
+      const { data } = library(30 * DAY, TIERED, version);
+      data.write('disk.img', 4e9, data.now - 9 * DAY);
+      const good = data.backUp(MINUTE);
+      change(data);
+      data.backUp(MINUTE);
+      idle(data, 6);
+      expect([data.has(good), alarms(data)]).toEqual([true, 0]);
+      // No backup is taken meanwhile, as when they fail for lack of space.
+      data.now += 2 * DAY;
+      data.thin();
+      expect(data.has(good)).toBe(false);
+    },
+  );
 });
 
 describe('no alarm is raised by', () => {
@@ -204,7 +217,8 @@ describe('no alarm is raised by', () => {
   /** Three blocks of a level are compacted into one of the next. */
   const compacting: Workload = (data, step) => {
     const names = ['chunks/000001', 'index', 'meta.json', 'tombstones'];
-    const write = (level: number, n: number) => names.map((name) => data.write(`${level}B${n}/${name}`));
+    const write = (level: number, n: number) =>
+      names.map((name) => data.write(`${level}B${n}/${name}`, 1_000_000 * 3 ** level));
     write(0, step);
     for (let level = 0, n = step + 1; n % 3 === 0 && level < 3; level++, n /= 3) {
       for (const old of range(3, n - 3)) for (const name of names) data.files.delete(`${level}B${old}/${name}`);
@@ -220,7 +234,35 @@ describe('no alarm is raised by', () => {
     if (step === 30) for (const i of range(100)) data.move(photo(i), `${photo(i)}.jpeg`);
     if (step === 50) for (const i of range(100)) data.move(`${photo(i)}.jpeg`, `album/${i}`);
   };
+  const queueing = (folder: string, period: number): Workload => {
+    return (data, step) => {
+      data.write('state.db', 5000);
+      for (const i of range(15)) data.write(`${folder}/${step}-${i}`, 200_000);
+      if (step % period < period - 1) return;
+      for (const path of [...data.files.keys()]) if (path.startsWith(folder)) data.files.delete(path);
+    };
+  };
   const WORKLOADS: Record<string, Workload> = {
+    'a queue that is drained at once': queueing('spool', 20),
+    'a log that is truncated': (data, step) => {
+      data.write('state.db', 5000);
+      data.write('app.log', 1000 + (step % 20) * 50_000_000);
+    },
+    'recordings that are deleted in batches': (data, step) => {
+      for (const i of range(6)) data.write(`camera/${step}x${i}.mp4`);
+      if (step % 2 === 0) for (const i of range(12)) data.files.delete(`camera/${step - 14 - (i % 2)}x${i >> 1}.mp4`);
+    },
+    'a database that compacts all of its tables': (data, step) => {
+      data.write(`db/${step}.sst`);
+      if (step % 30 < 29) return;
+      for (const old of range(step)) data.files.delete(`db/${old}.sst`);
+      data.write(`db/all-${step}.sst`, 30_000_000);
+    },
+    'a folder that is copied first, and removed later': (data, step) => {
+      if (step === 0) for (const i of range(100)) data.write(photo(i), undefined, data.now - 900 * DAY);
+      if (step === 30) for (const [path, file] of [...data.files]) data.files.set(`sorted/${path}`, file);
+      if (step > 32) for (const i of range(20, 20 * (step - 33))) data.files.delete(photo(i));
+    },
     'rotating logs': (data, step) => {
       for (const i of range(12)) rotate((n) => `app${i}.log${n ? `.${n}` : ''}${n > 1 ? '.gz' : ''}`)(data, step);
     },
@@ -249,17 +291,18 @@ describe('no alarm is raised by', () => {
         workload(data, step);
         data.backUp(everyMs);
       }
+      expect(backupAlerts(data.set).map(({ message }) => message)).toEqual([]);
       expect(alarms(data)).toBe(0);
     });
   });
 
-  it('a few edits a day, after which the policy alone decides again', () => {
+  it('a few edits a day, soon after which the policy alone decides again', () => {
     const { data } = library(30 * DAY, { keep: 2 });
     for (const day of range(50)) {
       for (const i of range(4, 4 * day)) data.write(photo(i));
       data.backUp(DAY);
     }
-    for (const _ of range(2)) {
+    for (const _ of range(10)) {
       data.write('index.db', 5000);
       data.backUp(DAY);
     }

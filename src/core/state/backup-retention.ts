@@ -4,8 +4,8 @@ import { type InstantMark, NEAR_INSTANT_MS } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
 import { TIER_NAMES, type TierName } from '#model/retention.ts';
 import type { BackupPolicy } from '#model/task-spec.ts';
-import { sparedBackups } from './backup-rewrites.ts';
 import { formerlyHeld } from './undo-points.ts';
+import { sparedBackups } from './backup-watch.ts';
 
 // Which backups are kept. Every peer evaluates `retained` while it applies the log, so it reads no clock and no time zone, and a
 // change of its result needs a new records version.
@@ -90,12 +90,13 @@ export function tier<T extends { readonly at: number }>(
 }
 
 /**
- * Applies the policy. The start of a possible rewrite stays in any case. So do the floors of a tiered history, because thinning may
+ * Applies the policy. The backup from before a loss that may yet add up stays in any case. So do the floors of a tiered history, because thinning may
  * remove the backups that the tiers keep in their place.
  */
 export function withRetention(set: DataSetRecord, policy: Retention, needed: readonly ChunkId[]): DataSetRecord {
   const { thinned: _thinned, ...rest } = set;
-  const spared = policy.tiers === undefined ? [set.watch?.rewrite ?? []].flat() : sparedBackups(set.watch);
+  const { rewrite = [], slow = [], decline = [] } = set.watch ?? {};
+  const spared = policy.tiers === undefined ? [rewrite, slow, decline].flat() : sparedBackups(set.watch);
   const backups = retained(set.backups, policy, [...needed, ...spared.map(({ root }) => root)]);
   // A stopping task's last backup comes without its tiers, and must not clear the record of thinning.
   if (policy.tiers === undefined) return { ...set, backups };

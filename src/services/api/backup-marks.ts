@@ -1,5 +1,5 @@
 import { thinnedTimes } from '#core/state/backup-retention.ts';
-import { sparedBackups } from '#core/state/backup-rewrites.ts';
+import { sparedBackups } from '#core/state/backup-watch.ts';
 import type { DataSetRecord } from '#model/backups.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { HeldView } from './hold-text.ts';

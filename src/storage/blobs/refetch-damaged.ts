@@ -94,6 +94,11 @@ export function refetchingTrees(deps: Deps): DataTrees {
         beforeRetry: (error, tries) => refetch(indexOnly, roots, error, tries, signal),
       });
     },
+    hasFilesOf: (request, signal) =>
+      retry(() => trees.hasFilesOf(request, signal), {
+        beforeRetry: (error, tries) =>
+          refetch(indexOnly, [request.from, ...request.between, request.root], error, tries, signal),
+      }),
     difference: (root, parts, signal) => retrying(root, signal, () => trees.difference(root, parts, signal)),
     readAll: (root, signal) => retrying(root, signal, () => trees.readAll(root, signal)),
     compareLive: (request, signal) =>

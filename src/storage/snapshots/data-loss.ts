@@ -3,23 +3,28 @@ import type { ChunkLoader } from '#ports/chunks.ts';
 import type { LossRequest } from '#ports/data-trees.ts';
 import { type ChangedEntry, hasSameContent, PartDifference } from './changed-entries.ts';
 import { PACKED_BYTES } from './contents.ts';
-import { type Entry, partNamed, readRoot } from './index-reader.ts';
+import { isRecycled, isTransient } from './busy-files.ts';
+import { type Entry, entriesOfLeaf, leavesOf, partNamed, readRoot } from './index-reader.ts';
 
-// Measures how much content of one snapshot the next one has lost. It reads only the index leaves in which they differ.
+// Measures how much content of one snapshot the next one has lost. Unless many files were removed, it reads only the index leaves
+// in which they differ.
 
 /** Of more lost files in a part, only so many are examined, at about 500 bytes each. They stand for the others. */
 const MAX_EXAMINED = 100_000;
-/** No file adds more than this part of the data to the rewritten bytes, so that a few database files are no mass rewrite. */
+/** No file adds more than this part of the data to the rewritten or removed bytes, so that a few database files are no large loss. */
 const MAX_FILE_SHARE = 1 / 100;
 /** Encryption adds a header or padding of up to this size. */
 const MAX_OVERHEAD_BYTES = 1024;
-/** Programs replace logs, caches and write-ahead logs as a matter of course. */
-const TRANSIENT = /(^|\/)(\.?caches?|logs?|te?mp|(pg_)?wal)\/|[._]log([.-]\d[^/]*)?$/i;
+/** The whole index is searched for copies of removed files if that takes at most this many entries for each of them. */
+const ENTRIES_PER_REMOVED = 1000;
 
 interface LostFile {
   readonly size: number;
   readonly lostBytes: number;
   readonly isSettled: boolean;
+  readonly isRecycled: boolean;
+  /** In seconds. */
+  readonly mtime: number;
   /** `moved` if its content exists under another name. */
   fate: 'removed' | 'rewritten' | 'moved';
 }
@@ -36,7 +41,13 @@ export function measureLoss(
     { files: 0, sizeBytes: 0 },
     { files: 0, sizeBytes: 0 },
   ];
+  const transient = { files: 0, sizeBytes: 0 };
+  const mtimes: number[] = [];
   let youngFiles = 0;
+  let removedBytes = 0;
+  function* allEntries(): Generator<Entry, void, undefined> {
+    for (const part of newer.parts) for (const leaf of leavesOf(chunks, part)) yield* entriesOfLeaf(chunks, leaf);
+  }
   for (const part of older.parts.filter(({ name }) => name !== 'memory')) {
     const changes = new PartDifference(chunks, part, partNamed(newer.parts, part.name));
     const { older: atStart } = new PartDifference(
@@ -49,34 +60,65 @@ export function measureLoss(
     for (const change of changes) {
       guard();
       const { was, is } = change;
-      if (was?.kind !== 'file' || TRANSIENT.test(was.path)) continue;
+      if (was?.kind !== 'file') continue;
+      if (isTransient(was.path)) {
+        transient.files += is === undefined ? 1 : 0;
+        transient.sizeBytes += Math.max(0, was.size - (is?.size ?? 0));
+        continue;
+      }
+      // A compaction leaves few files, but about the same bytes.
+      if (is === undefined && newer.sizeBytes > 0 && isRecycled(was.path)) transient.files++;
       if (request.isReread && request.hasOlderKeys && is && files.keyOf(was) === files.keyOf(is)) continue;
       const lostBytes = bytesLost(changes, change, was);
       if (lostBytes === 0 || ++count > MAX_EXAMINED) continue;
       // A program that restores modification times would otherwise have the same file counted in every backup.
       const first = was.mtime * 1000 < request.settledBefore ? (atStart.rowAt(was.path) ?? was) : undefined;
-      const isSettled = first !== undefined && (first.kind !== 'file' || hasSameContent(first, was));
-      files.add(was, { size: was.size, lostBytes, isSettled, fate: is?.kind === 'file' ? 'rewritten' : 'removed' });
+      const isSettled =
+        first !== undefined && (first.kind !== 'file' || first.mtime < was.mtime || hasSameContent(first, was));
+      files.add(was, {
+        size: was.size,
+        mtime: was.mtime,
+        lostBytes,
+        isSettled,
+        isRecycled: isRecycled(was.path),
+        fate: is?.kind === 'file' ? 'rewritten' : 'removed',
+      });
     }
     const weight = Math.max(1, count / MAX_EXAMINED);
-    for (const { fate, isSettled, lostBytes } of files.traced(guard)) {
+    const isWorthSearching = files.removedCount * ENTRIES_PER_REMOVED >= newer.files;
+    for (const { fate, isSettled, isRecycled, lostBytes, mtime } of files.traced(
+      guard,
+      isWorthSearching ? allEntries() : undefined,
+    )) {
       if (fate === 'moved') continue;
-      if (!isSettled) {
+      if (!isSettled || (isRecycled && fate === 'removed')) {
         youngFiles += weight;
         continue;
       }
       lost.files += weight;
       lost.sizeBytes += weight * lostBytes;
-      if (fate === 'removed') continue;
-      rewritten.files += weight;
-      rewritten.sizeBytes += weight * Math.min(lostBytes, older.sizeBytes * MAX_FILE_SHARE);
+      if (mtimes.length < MAX_EXAMINED) mtimes.push(mtime);
+      const countedBytes = weight * Math.min(lostBytes, older.sizeBytes * MAX_FILE_SHARE);
+      if (fate === 'removed') removedBytes += countedBytes;
+      else {
+        rewritten.files += weight;
+        rewritten.sizeBytes += countedBytes;
+      }
     }
   }
   const rounded = ({ files, sizeBytes }: typeof lost) => ({
     files: Math.round(files),
     sizeBytes: Math.round(sizeBytes),
   });
-  return { rewritten: rounded(rewritten), lost: rounded(lost), youngFiles: Math.round(youngFiles) };
+  // Busy files among the lost ones must not make them look young.
+  const quartile = mtimes.sort((a, b) => a - b)[(mtimes.length - 1) >> 2];
+  return {
+    rewritten: rounded(rewritten),
+    lost: rounded(lost),
+    youngFiles: Math.round(youngFiles),
+    ...(quartile !== undefined && { modifiedAt: Math.max(0, quartile * 1000), removedBytes: Math.round(removedBytes) }),
+    ...(transient.files + transient.sizeBytes > 0 && { transient }),
+  };
 }
 
 /** The bytes of `was` that its path no longer has. An append cuts the last piece again, which loses nothing. */
@@ -131,16 +173,24 @@ class LostFiles {
     if (was.size > PACKED_BYTES) this.#bySize.set(was.size, file);
   }
 
-  traced(guard: () => void): readonly LostFile[] {
+  /** Of the files whose removal would be a loss. */
+  get removedCount(): number {
+    return this.#all.filter((one) => one.fate === 'removed' && one.isSettled && !one.isRecycled).length;
+  }
+
+  /** `everywhere`: all entries of the newer snapshot, to find files that were copied earlier, or moved to another part. */
+  traced(guard: () => void, everywhere: Iterable<Entry> | undefined): readonly LostFile[] {
     if (this.#all.length === 0) return [];
     const { older, newer } = this.#changes;
+    for (const entry of everywhere ?? newer.entriesOutside(older)) {
+      guard();
+      const file = entry.kind === 'file' ? this.#byContent.get(this.keyOf(entry))?.pop() : undefined;
+      if (file !== undefined) file.fate = 'moved';
+    }
     // This includes unchanged neighbours, because `x.jpg.locked` may have been written a backup before `x.jpg` was removed.
     for (const entry of newer.entriesOutside(older)) {
       guard();
-      if (entry.kind !== 'file') continue;
-      for (const file of this.#byContent.get(this.keyOf(entry)) ?? []) file.fate = 'moved';
-      this.#byContent.delete(this.keyOf(entry));
-      this.#matchName(entry, this.#byPath);
+      if (entry.kind === 'file') this.#matchName(entry, this.#byPath);
     }
     if (this.#all.every(({ fate }) => fate !== 'removed')) return this.#all;
     // A size that several files have identifies none of them.

@@ -227,6 +227,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       ),
     measureLoss: (request, signal) =>
       flagged(signal, (flag) => standbys.run(signal, (thread) => thread.call('measureLoss', { request, flag }, NEVER))),
+    hasFilesOf: (request, signal) =>
+      flagged(signal, (flag) => standbys.run(signal, (thread) => thread.call('hasFilesOf', { request, flag }, NEVER))),
     markUnchanged: (set, root, parts, signal) =>
       reader.call('markUnchanged', { root, parts, cachePath: cachePathOf(set) }, signal),
     resumeTracking: (set, root, parts, signal) =>

@@ -6,6 +6,7 @@ import type { ChunkFiles } from '#ports/chunks.ts';
 import type {
   FileCheckResult,
   LiveRequest,
+  FilesRequest,
   LossRequest,
   TreeChange,
   TreeEntry,
@@ -27,6 +28,7 @@ import { captureTrees } from './capture.ts';
 import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { measureLoss } from './data-loss.ts';
+import { hasFilesOf } from './returned-files.ts';
 import { checkFiles, type FileCheckJob } from './file-check.ts';
 import { answerIn, type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
@@ -168,6 +170,10 @@ export class TreeWorkerMethods {
 
   measureLoss({ request, flag }: { readonly request: LossRequest; readonly flag: Flag }): DataLoss {
     return measureLoss(this.#chunks, { ...request, hasOlderKeys: this.#dataKeys.length > 1 }, guardOf(flag));
+  }
+
+  hasFilesOf({ request, flag }: { readonly request: FilesRequest; readonly flag: Flag }): boolean {
+    return hasFilesOf(this.#chunks, request, guardOf(flag));
   }
 
   updateChunks({ from, root }: Between): Generator<readonly ChunkId[], void, undefined> {

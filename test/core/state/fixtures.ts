@@ -131,8 +131,9 @@ export const desire = (id: string, desired: 'running' | 'stopped', restart = fal
 });
 
 /** A state machine with a log position and a clock, for tests that tell a story. */
-export function story(...drafts: readonly Draft[]) {
-  const state: ClusterState = createState();
+export const story = (...drafts: readonly Draft[]) => storyOn(createState(), ...drafts);
+
+export function storyOn(state: ClusterState, ...drafts: readonly Draft[]) {
   let index = 0;
   let at = START;
   const run = (draft: Draft): Applied => {

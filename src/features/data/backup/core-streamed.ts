@@ -1,20 +1,36 @@
 import { Type } from 'typebox';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { rewriteHold } from '#core/state/backup-holds.ts';
-import { newWatch, watched } from '#core/state/backup-rewrites.ts';
+import { watched } from '#core/state/backup-losses.ts';
+import { rewriteHold, watchedBefore15 } from '#core/state/backup-losses-v14.ts';
+import { newWatch, type Step } from '#core/state/backup-watch.ts';
 import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { DataSetRecord } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, DataLossSchema, DataSetIdSchema } from '#model/record-schemas.ts';
-import { REWRITES_VERSION, type Streamed, StreamedSchema } from '#model/rewrites.ts';
+import { LOSSES_VERSION, REWRITES_VERSION, type Streamed, StreamedSchema, type Watch } from '#model/rewrites.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 
 /** Runs may be days apart. With this as the interval, files are settled if they were last written well before the former run. */
 export const streamedEveryMs = (former: Streamed, now: number): number => (now - former.at) / 2;
 
-/** Watches a task with `history: offsite` for a mass rewrite. `loss` was measured against the snapshot `parent`. */
+function advanced(
+  before: Watch,
+  step: Step,
+  isHeld: boolean,
+  isPresentVersion: boolean,
+): { readonly watch: Watch; readonly hold: DataSetRecord['heldOffsite'] } {
+  if (isPresentVersion) {
+    const { watch, losses } = watched(before, step, () => isHeld);
+    return { watch, hold: losses[0] };
+  }
+  const { watch, alarm } = watchedBefore15(before, step, () => isHeld);
+  return { watch, hold: alarm && { ...rewriteHold(alarm), root: alarm.root } };
+}
+
+/** Watches a task with `history: offsite` for a large loss of old files. `loss` was measured against the snapshot `parent`. */
 export const recordStreamed = defineCommand({
   name: 'backup.streamed',
   since: REWRITES_VERSION,
@@ -43,10 +59,20 @@ export const recordStreamed = defineCommand({
     const next = { ...snapshot, ...(loss && { loss }) };
     // An export's time is that of its start, which precedes its snapshot.
     const step = { former, next, everyMs: streamedEveryMs(former, snapshot.at), goodAt: former.at };
-    const { watch, alarm } = watched(before, step, () => heldOffsite !== undefined);
-    const hold = alarm && { ...rewriteHold(alarm), root: alarm.root };
+    const { watch, hold } = advanced(
+      before,
+      step,
+      heldOffsite !== undefined,
+      clusterSupports(change.state, LOSSES_VERSION),
+    );
     putDataSet(change, { ...known, watch, streamed: snapshot, ...(hold && { heldOffsite: hold }) });
-    if (hold) addEvent(change, 'backup.rewritten', set, `${set}: an off-site snapshot is held: ${hold.reason}`);
+    if (hold)
+      addEvent(
+        change,
+        hold.cause === 'shrunk' ? 'backup.shrunk' : 'backup.rewritten',
+        set,
+        `${set}: an off-site snapshot is held: ${hold.reason}`,
+      );
     return OK;
   },
 });

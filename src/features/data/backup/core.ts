@@ -16,6 +16,7 @@ import { extendHandOver } from './core-hand-over.ts';
 import { commitHostPathBackup, declareHostPath } from './core-host-paths.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
+import { recordReturned } from './core-returned.ts';
 import { recordStreamed } from './core-streamed.ts';
 import { copyBackupToTrash, trashBackups, trashDataSets } from './core-trash.ts';
 import { recordInstant } from '#core/backup/instants.ts';
@@ -105,6 +106,7 @@ export const backupCore: FeatureCore = {
     holdBackup,
     recordStreamed,
     releaseHolds,
+    recordReturned,
     unbranchBackup,
     copyBackupToTrash,
     expireUndoPoints,

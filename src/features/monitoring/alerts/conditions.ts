@@ -101,13 +101,11 @@ export function replicationAlerts({ name, group, desired, slots }: TaskView): Al
 /** One alert per held backup, until it is released, and one while the last verification has failed. */
 export function backupAlerts(set: DataSetRecord): Alert[] {
   const { id, backups, compared, verified } = set;
-  const alerts = backups.flatMap(({ root, held }) =>
-    held?.cause === 'shrunk'
-      ? [alert('backup.shrunk', id, `backup ${root} of ${id} is held: ${held.reason}`, `${id}/${root}`)]
-      : [],
-  );
-  for (const held of viewHolds(set).filter(({ cause }) => cause === 'rewritten'))
-    alerts.push(alert('backup.rewritten', id, describeHold(partsOfDataSet(id).taskName, held), `${id}/${held.backup}`));
+  const alerts = viewHolds(set).flatMap((held) => {
+    if (held.cause === 'mismatch') return [];
+    const type = held.cause === 'shrunk' ? 'backup.shrunk' : 'backup.rewritten';
+    return alert(type, id, describeHold(partsOfDataSet(id).taskName, held), `${id}/${held.backup}`);
+  });
   const mismatch = backups.find(({ held }) => held?.cause === 'mismatch')?.held?.reason;
   const failure = verified?.error || checkFailure(compared) || mismatch;
   if (failure) alerts.push(alert('backup.mismatch', id, `a backup of ${id} failed verification: ${failure}`));

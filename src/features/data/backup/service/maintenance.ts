@@ -12,6 +12,7 @@ import { measureLostWrites } from './lost-writes.ts';
 import { removeAbandonedStaging } from './running-data.ts';
 import { createStandbys, freeStandbySpace, standbyItems } from './standbys.ts';
 import { createSurplusRelease, surplusItems } from './surplus-holders.ts';
+import { createReturnCheck } from './returned-files.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
 import { isInVolume } from './volume-context.ts';
@@ -85,6 +86,7 @@ export function createRounds(
 ): (due: { readonly scrub: boolean; readonly refetch?: boolean; readonly collect: boolean }) => Promise<boolean> {
   const refreshStandbys = createStandbys(ctx, signal);
   const thin = createThinning(ctx, () => ctx.blobs.collect(signal), signal);
+  const checkReturns = createReturnCheck(ctx, signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
   const releaseSurplus = createSurplusRelease(ctx, signal);
   let damaged = 0;
@@ -113,6 +115,7 @@ export function createRounds(
     await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(ctx, signal);
     await measureLostWrites(ctx, signal);
+    await checkReturns();
     // After the stamps of removed data are gone, and before the steps that can take hours.
     if (due.collect)
       await ctx.blobs.collect(signal).catch((error: unknown) => {

@@ -1,23 +1,22 @@
 import { policyOfSet } from '#core/state/apply-data.ts';
-import { watchFor } from '#core/state/backup-holds.ts';
-import { criteriaOf, isTooSmall } from '#core/state/backup-rewrites.ts';
+import { criteriaOf, isTooSmall, watchFor } from '#core/state/backup-watch.ts';
 import { type DataLoss, type DataSetId, newestBackup, type TakenBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
-import { REWRITES_VERSION, type Streamed } from '#model/rewrites.ts';
+import { LOSSES_VERSION, REWRITES_VERSION, type Streamed } from '#model/rewrites.ts';
 import type { LossRequest } from '#ports/data-trees.ts';
 import { commit } from '#services/commit.ts';
 import { recordStreamed, streamedEveryMs } from '../core-streamed.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 
-// Measures what a snapshot has lost of the one before, from which the state machine notices a mass rewrite.
+// Measures what a snapshot has lost of the one before, from which the state machine notices a large loss.
 
 /** The indexes that are compared may have to be fetched, and a final backup counts as downtime. */
 const TIMEOUT_MS = { running: 10 * 60_000, stopped: 30_000 } as const;
 
 /** Empty if nothing was lost, or if the measurement failed: the snapshot is still worth keeping. */
 async function measured(
-  { trees, log }: BackupContext,
+  { trees, log, peer }: BackupContext,
   set: DataSetId,
   request: LossRequest,
   timeoutMs: number,
@@ -25,10 +24,13 @@ async function measured(
 ): Promise<{ readonly loss?: DataLoss }> {
   try {
     const loss = await trees.measureLoss(request, AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
-    return loss.lost.files + loss.youngFiles > 0 ? { loss } : {};
+    const { lost, rewritten, youngFiles, transient } = loss;
+    const hasLost = lost.files + youngFiles > 0;
+    if (clusterSupports(peer.state(), LOSSES_VERSION)) return hasLost || transient ? { loss } : {};
+    return hasLost ? { loss: { lost, rewritten, youngFiles } } : {};
   } catch (error) {
     signal.throwIfAborted();
-    log.warn({ set, error: String(error) }, 'this backup could not be checked for a mass rewrite');
+    log.warn({ set, error: String(error) }, 'this backup could not be checked for a loss of files');
     return {};
   }
 }

@@ -84,7 +84,7 @@ export function lsCommand(backup: Command): void {
     if (options.quiet || (listing.items.length > 0 && !listing.items.some(({ held }) => held))) return;
     for (const volume of (await listVolumes(client, task)).items)
       printWarnings(
-        (volume.held ?? []).filter(({ cause }) => cause === 'rewritten').map((held) => describeHold(volume.task, held)),
+        (volume.held ?? []).filter(({ cause }) => cause !== 'mismatch').map((held) => describeHold(volume.task, held)),
       );
   });
 }
