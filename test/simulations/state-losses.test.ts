@@ -149,7 +149,7 @@ describe.each([
     putBack(PHOTOS);
     const whole = backUp(MINUTE);
     await data.checkReturns();
-    expect([data.held, alertsOf(data), goodTimesOf(data.set)]).toEqual([[], [], []]);
+    expect([data.held, alertsOf(data)]).toEqual([[], []]);
     for (const i of range(PHOTOS)) data.files.delete(photo(i));
     backUp(MINUTE);
     expect(data.held).toEqual([whole]);

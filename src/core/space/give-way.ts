@@ -2,7 +2,7 @@ import { type Ledger, marginOf, reserveFor, roomFor, type Use } from './ledger.t
 
 // Decides what gives way when a disk or the quota of backups is short. `storage/blobs/space-keeper.ts` carries that out.
 
-/** What gives way, first to last. Only thinning of the history (`data/backup/service/thinning.ts`) comes after all of these. */
+/** What gives way, first to last. */
 export const GIVE_WAY_ORDER = [
   /** A temporary copy of a stack. */
   'stack-copy',
@@ -12,8 +12,10 @@ export const GIVE_WAY_ORDER = [
   'earlier-image',
   /** The image that a rollback, or a restore from the trash, would return to. */
   'previous-image',
-  'trash',
   'surplus-copy',
+  /** Older backups that only a retention tier keeps. They give way only to new backups. */
+  'history',
+  'trash',
 ] as const;
 export type Kind = (typeof GIVE_WAY_ORDER)[number];
 
@@ -51,7 +53,8 @@ export interface Need {
   readonly kinds?: readonly Kind[];
 }
 
-export const kindsFor = ({ kinds = QUICK_KINDS }: Need): Kind[] => GIVE_WAY_ORDER.filter((one) => kinds.includes(one));
+export const kindsFor = ({ use, kinds = QUICK_KINDS }: Need): Kind[] =>
+  GIVE_WAY_ORDER.filter((one) => kinds.includes(one) && (one !== 'history' || use === 'backup'));
 
 /** The ledger once these are deleted. */
 export function without(ledger: Ledger, items: readonly Reclaimable[]): Ledger {
@@ -68,7 +71,7 @@ export function without(ledger: Ledger, items: readonly Reclaimable[]): Ledger {
 const WORTHWHILE_SHARE = 0.01;
 
 /**
- * The item to delete next. `enough`: the need fits, or will once what has given way is freed. `nothing`: no deletion would help.
+ * Returns the item to delete next; or `enough` if the need fits, or will once what has given way is freed; or `nothing` if no deletion would help.
  * Within a kind, `items` are in the order in which they go.
  */
 export function nextToGiveWay<T extends Reclaimable>(

@@ -12,6 +12,7 @@ import { createReplication } from './replicate.ts';
 import { inScratch } from './scratch.ts';
 import { SnapshotLeases } from './snapshot-leases.ts';
 import { NEED_OF_CHUNK, SpaceKeeper } from './space-keeper.ts';
+import { storedBytes } from './stored-bytes.ts';
 import type { BlobDeps, BlobService, BlobUser, StoredSnapshot } from './types.ts';
 
 /** How many other machines are asked for chunks that a snapshot's holders lack. */
@@ -101,6 +102,7 @@ export function createBlobService(deps: BlobDeps): BlobService {
     space,
     withRefetch: (...args) => withRefetch(refetch, ...args),
     inScratch: (names, work) => inScratch(deps.scratchDir, names, work),
+    storedBytes: (ids, signal) => storedBytes(store, ids, signal),
     usage: (signal) => store.usage(signal),
     scrub: (...args) => store.scrub(...args),
   };

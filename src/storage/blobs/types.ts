@@ -34,6 +34,8 @@ export interface BlobService
   get(blob: StoredBlob, signal: AbortSignal, onBytes?: (bytes: number) => void): Promise<number>;
   /** Like `get`, without the content of files. */
   getIndex(snapshot: StoredSnapshot, signal: AbortSignal): Promise<void>;
+  /** The size of these chunks in the local store, estimated from a sample. */
+  storedBytes(ids: readonly ChunkId[], signal: AbortSignal): Promise<number>;
   readonly large: LargeSnapshots;
   /** Makes room on this machine's disks, in the chunk store and outside it. */
   readonly space: SpaceKeeper;

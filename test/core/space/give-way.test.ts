@@ -57,8 +57,9 @@ test('things give way in one order, and only until the need fits', () => {
   expect(gone(disk(20), { use: 'files', bytes: 600 }, items)).toEqual([...order, 'enough']);
   expect(gone(disk(20), { use: 'files', bytes: 700 }, items)).toEqual(['nothing']);
   expect(gone(disk(20), { use: 'files', bytes: 700, kinds: GIVE_WAY_ORDER }, items)).toEqual([
-    ...order,
+    ...order.slice(0, -1),
     'surplus-copy',
+    'trash',
     'enough',
   ]);
 });

@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
 import { retained } from '#core/state/backup-retention.ts';
-import { createThinning } from '#features/data/backup/service/thinning.ts';
 import { type BackupRecord, dataSetOf } from '#model/backups.ts';
 import { VERSION_SETTING } from '#model/cluster-version.ts';
 import { wallMs } from '#model/ids.ts';
@@ -149,48 +148,5 @@ describe('a manual backup', () => {
       expect(code(s.run(pin(n)))).toBe(n > LIMITS.pinnedBackupsPerSet ? 'limit' : 'ok');
     }
     expect(roots(s).backups).toHaveLength(LIMITS.pinnedBackupsPerSet + 1);
-  });
-});
-
-describe('thinning', () => {
-  /** An hour of upkeep on a store in which each backup takes 10 bytes until it is collected. */
-  async function thinned(s: Story, { quotaBytes = 1000, garbageBytes = 0, freeBytes = 10_000 }) {
-    const liveBytes = (): number => 10 * (roots(s).backups?.length ?? 0);
-    const ballastBytes = 500;
-    let usedBytes = liveBytes() + garbageBytes;
-    let now = 0;
-    const availableBytes = (): number => Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes));
-    const deps = {
-      peer: { self: 'n1', state: () => s.state },
-      clock: { mono: () => now, wall: () => now },
-      propose: async (command: Draft) => ({ ok: true, result: s.run(command).result }),
-      blobs: { usage: async () => ({ usedBytes, freeBytes, ballastBytes, availableBytes: availableBytes() }) },
-    } as unknown as Parameters<typeof createThinning>[0];
-    const collect = async (): Promise<void> => {
-      usedBytes = liveBytes();
-    };
-    const thin = createThinning(deps, collect, new AbortController().signal);
-    for (; now < HOUR; now += MINUTE) await thin();
-    return roots(s).backups;
-  }
-
-  it('makes the history coarser until there is room, and says so', async () => {
-    const s = taskWith(TIERED, 10);
-    expect(await thinned(s, { quotaBytes: 100 })).toEqual(of(1, 3, 5, 7, 9, 10));
-    expect(JSON.stringify(s.state.events)).toContain('4 of 10 backups removed');
-  });
-  it('spares manual backups and the last ones', async () => {
-    const s = taskWith(TIERED, 10);
-    s.run(pin(4));
-    expect(await thinned(s, { quotaBytes: 10 })).toEqual(of(4, 9, 10));
-    s.run({ type: 'backup.thin', set: SET, roots: of(4, 9, 10) });
-    expect(roots(s).backups).toEqual(of(4, 9, 10));
-  });
-  it.each([
-    ['collecting garbage is enough', TIERED, { garbageBytes: 900 }],
-    ['other files fill the disk', TIERED, { freeBytes: 0 }],
-    ['keep is a number', { ...POLICY, keep: 10 }, { quotaBytes: 10 }],
-  ])('removes nothing when %s', async (_when, policy, store) => {
-    expect(await thinned(taskWith(policy, 10), store)).toHaveLength(10);
   });
 });

@@ -33,7 +33,7 @@ export const DiskUsage = Type.Object({
   givesWay: Type.Optional(
     Type.Array(Type.Object({ kind: Type.String({ maxLength: 32 }), bytes: Bytes('at most') }), {
       maxItems: 32,
-      description: 'what is deleted from this disk when space is needed, first to last; then backups are thinned',
+      description: 'what is deleted from this disk when space is needed, first to last; thinned backups are not listed',
     }),
   ),
   trashBytes: Type.Optional(Bytes('backups and copies of replicated volumes in the trash; estimated')),

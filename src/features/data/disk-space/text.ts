@@ -43,8 +43,9 @@ const KINDS: Record<Kind, string> = {
   'unused-image': 'unused images',
   'earlier-image': 'earlier images',
   'previous-image': 'images for a rollback',
-  trash: 'the trash',
   'surplus-copy': 'surplus backups',
+  history: 'older backups',
+  trash: 'the trash',
 };
 
 /** A machine of release 0.7.0 has no such line. */

@@ -21,6 +21,8 @@ import { type DataSetUsage, type DiskUsage, MAX_LISTED_SETS } from './schemas.ts
 /** The limit of one walk. */
 const MAX_ENTRIES = 10_000;
 const REUSE_MS = 60_000;
+/** What thinning would free takes too long to measure for a listing. */
+const LISTED_KINDS = GIVE_WAY_ORDER.filter((kind) => kind !== 'history');
 const ENGINE_TIMEOUT_MS = 4_000;
 /** An older engine cannot report its images without walking all volumes too. */
 const ENGINE_API_VERSION = 1.42;
@@ -55,7 +57,7 @@ export function createUsageReport(ctx: FeatureContext, sources: UsageSources): (
     const [ledger, planned, items, store, stamps, copies] = await Promise.all([
       space.ledger(),
       space.planned(),
-      space.reclaimable(GIVE_WAY_ORDER, AbortSignal.timeout(ENGINE_TIMEOUT_MS)),
+      space.reclaimable(LISTED_KINDS, AbortSignal.timeout(ENGINE_TIMEOUT_MS)),
       sources.blobs.usage(new AbortController().signal),
       localDataIn(dataDir, log).stamps(),
       sources.copies(),
@@ -86,7 +88,7 @@ export function createUsageReport(ctx: FeatureContext, sources: UsageSources): (
       promisedBytes: ledger.promisedBytes ?? 0,
       reclaimableBytes: planned.reclaimableBytes,
       plannedBackupRoomBytes: plannedBackupRoom(store, planned),
-      givesWay: GIVE_WAY_ORDER.map((kind) => ({
+      givesWay: LISTED_KINDS.map((kind) => ({
         kind,
         bytes: items.reduce((bytes, item) => bytes + (item.kind === kind && !item.isFreeing ? item.bytes : 0), 0),
       })).filter(({ bytes }) => bytes > 0),

@@ -30,7 +30,7 @@ export function startMaintenance(ctx: BackupContext): { stop(): Promise<void> } 
     ctx.log.warn({ error: String(error) }, 'data maintenance failed; retrying later'),
   );
   const trials = createTrials(ctx, signal);
-  const runRound = createRounds(ctx, signal);
+  const runRound = createRounds(ctx, signal, createThinning(ctx, signal));
   let round = 0;
   ctx.blobs.space.register({ kinds: ['standby'], list: () => standbyItems(ctx) });
   ctx.blobs.space.register({ kinds: ['surplus-copy'], list: async () => surplusItems(ctx) });
@@ -83,9 +83,9 @@ async function writeDeferredStamps({ local, locks }: BackupContext, signal: Abor
 export function createRounds(
   ctx: BackupContext,
   signal: AbortSignal,
+  thin?: () => Promise<void>,
 ): (due: { readonly scrub: boolean; readonly refetch?: boolean; readonly collect: boolean }) => Promise<boolean> {
   const refreshStandbys = createStandbys(ctx, signal);
-  const thin = createThinning(ctx, () => ctx.blobs.collect(signal), signal);
   const checkReturns = createReturnCheck(ctx, signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
   const releaseSurplus = createSurplusRelease(ctx, signal);
@@ -112,7 +112,7 @@ export function createRounds(
     // yet.
     if (!keepsData || !(await ctx.catchUp())) return false;
     // First, because the other steps may fail for lack of space.
-    await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
+    await thin?.().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(ctx, signal);
     await measureLostWrites(ctx, signal);
     await checkReturns();
