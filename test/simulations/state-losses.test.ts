@@ -175,15 +175,17 @@ describe.each([
     expect(data.held).toContain(good);
   });
 
-  it('ends when an earlier backup that has them is restored', async () => {
+  it('ends when an earlier backup that has them is restored, and is renewed by the undo', async () => {
     const { data, backUp, good: earlier } = library(ageMs);
     const good = backUp(SECOND);
     for (const i of range(PHOTOS)) data.files.delete(photo(i));
-    backUp(SECOND);
+    const remnant = backUp(SECOND);
     data.story.run(desire('t1', 'stopped'));
     data.story.run({ type: 'backup.choose', set: SET, root: earlier });
     expect(data.held).toEqual([good]);
     await data.checkReturns();
     expect(data.held).toEqual([]);
+    data.story.run({ type: 'backup.choose', set: SET, root: remnant });
+    expect(data.held).toEqual([earlier]);
   });
 });

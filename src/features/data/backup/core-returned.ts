@@ -36,14 +36,24 @@ export const recordReturned = defineCommand({
   schema: Closed({ set: DataSetIdSchema, from: ChunkIdSchema, root: ChunkIdSchema }),
   apply: (change, { set, from, root }) => {
     const known = change.state.dataSets.get(set);
-    if (known === undefined || newestBackup(known)?.root !== root)
+    const newest = newestBackup(known);
+    if (known === undefined || newest?.root !== root)
       return refused('stale', `${root} is not the newest backup of ${set} any more`);
     const backup = known.backups.find((one) => one.root === from && isHeldForLoss(one));
     // The owner did not expect the data to shrink.
     const { lowMark: _lowMark, ...unmarked } = known;
+    // If a restore has brought the files back, undoing it holds the backup that it made.
+    const restored = [root, newest.parent];
+    const undoPoint = known.branches.findLast(
+      (one) => one.replacedBy && backup && one.at > backup.at && restored.includes(one.replacedBy),
+    );
+    const branches = known.branches.map((one) =>
+      one === undoPoint && backup?.held ? { endedHold: backup.held, ...one } : one,
+    );
     putDataSet(change, {
       ...(backup ? unmarked : known),
       backups: known.backups.map((one) => (one === backup ? withoutHold(one) : one)),
+      branches,
       ...(known.watch && { watch: watchOf(known.watch, (one) => one !== from) }),
     });
     if (backup)

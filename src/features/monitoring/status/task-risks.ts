@@ -74,11 +74,15 @@ function volumeRiskOf(task: TaskView, machines: number): DataRisk | undefined {
   // The sooner it is restored, the fewer later writes are set aside.
   const deleted = data?.held?.findLast(({ liveFolder }) => liveFolder !== undefined);
   if (deleted !== undefined) return risk('FILES DELETED', deleted.reason, undoOfDeletion(name, deleted.backup));
-  const rewritten = data?.held?.findLast(({ cause }) => cause === 'rewritten');
+  const rewritten = data?.held?.findLast(({ cause, offsiteAt }) => cause === 'rewritten' || offsiteAt !== undefined);
   if (rewritten !== undefined) {
     const failing = data?.error ? `; new backups fail: ${data.error}` : '';
     const next = `${restoreOfHeld(name, rewritten)}; if you meant that: task-org backup release ${name}`;
-    return risk('FILES REWRITTEN', `a backup is held: ${rewritten.reason}${failing}`, next);
+    return risk(
+      rewritten.cause === 'rewritten' ? 'FILES REWRITTEN' : 'FILES DELETED',
+      `a backup is held: ${rewritten.reason}${failing}`,
+      next,
+    );
   }
   const own = [...new Set(task.slots.flatMap(({ containerData = [] }) => containerData))];
   if (own.length > 0) {
