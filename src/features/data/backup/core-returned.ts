@@ -40,6 +40,9 @@ export const recordReturned = defineCommand({
     if (known === undefined || newest?.root !== root)
       return refused('stale', `${root} is not the newest backup of ${set} any more`);
     const backup = known.backups.find((one) => one.root === from && isHeldForLoss(one));
+    // The backups since then lack the files, so no further loss may start from one of them.
+    const position = known.backups.findIndex((one) => one.root === from);
+    const earlier = known.backups.slice(0, position < 0 ? undefined : position).map((one) => one.root);
     // The owner did not expect the data to shrink.
     const { lowMark: _lowMark, ...unmarked } = known;
     // If a restore has brought the files back, undoing it holds the backup that it made.
@@ -54,7 +57,7 @@ export const recordReturned = defineCommand({
       ...(backup ? unmarked : known),
       backups: known.backups.map((one) => (one === backup ? withoutHold(one) : one)),
       branches,
-      ...(known.watch && { watch: watchOf(known.watch, (one) => one !== from) }),
+      ...(known.watch && { watch: watchOf(known.watch, (one) => earlier.includes(one)) }),
     });
     if (backup)
       addEvent(change, 'backup.released', set, `${set}: backup ${from} is held no longer: its files are back`);
