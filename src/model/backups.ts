@@ -42,6 +42,16 @@ export interface DataSize {
 
 export type DataLoss = TypeOf<typeof DataLossSchema>;
 
+/** Asks whether the snapshot `root` has the lost files of `from` again. */
+export interface FilesRequest {
+  readonly from: ChunkId;
+  readonly root: ChunkId;
+  /** Snapshots from between the two, which show what was lost. */
+  readonly between: readonly ChunkId[];
+  /** Files that were modified since this time (ms since 1970) are in use, and may have changed. */
+  readonly settledBefore: number;
+}
+
 /** A backup as its source proposes it, without the marks that the cluster adds later. */
 export type TakenBackup = TypeOf<typeof BackupSchema>;
 

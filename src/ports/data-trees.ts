@@ -1,6 +1,6 @@
 import type { CheckPart } from '#model/background-checks.ts';
 import type { LiveFindings } from '#model/backup-checks.ts';
-import type { ChunkId, DataLoss, DataPart, DataSize } from '#model/backups.ts';
+import type { ChunkId, DataLoss, DataPart, DataSize, FilesRequest } from '#model/backups.ts';
 import type { Meeting } from '#model/instants.ts';
 import type { OnBytes } from '#model/progress.ts';
 import type { StoredBytes } from './chunk-store.ts';
@@ -132,15 +132,6 @@ export interface LossRequest {
   readonly reference?: ChunkId;
   /** `root` may have been captured without the scan cache of `from`. */
   readonly isReread: boolean;
-}
-
-export interface FilesRequest {
-  readonly from: ChunkId;
-  readonly root: ChunkId;
-  /** Snapshots from between the two, which show what was lost. */
-  readonly between: readonly ChunkId[];
-  /** Files that were modified since this time (ms since 1970) are in use, and may have changed. */
-  readonly settledBefore: number;
 }
 
 export interface UpdateSize {

@@ -1,5 +1,5 @@
+import type { FilesRequest } from '#model/backups.ts';
 import type { ChunkLoader } from '#ports/chunks.ts';
-import type { FilesRequest } from '#ports/data-trees.ts';
 import { isTransient } from './busy-files.ts';
 import { hasSameContent, PartDifference } from './changed-entries.ts';
 import { type Entry, partNamed, readRoot } from './index-reader.ts';

@@ -1,12 +1,11 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { LiveFindings } from '#model/backup-checks.ts';
-import type { ChunkId, DataLoss } from '#model/backups.ts';
+import type { ChunkId, DataLoss, FilesRequest } from '#model/backups.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type {
   FileCheckResult,
   LiveRequest,
-  FilesRequest,
   LossRequest,
   TreeChange,
   TreeEntry,

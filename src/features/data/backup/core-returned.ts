@@ -3,10 +3,9 @@ import { MIN_LOSS, watchOf } from '#core/state/backup-watch.ts';
 import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
-import { type DataSetRecord, newestBackup } from '#model/backups.ts';
+import { type DataSetRecord, type FilesRequest, newestBackup } from '#model/backups.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
 import { LOSSES_VERSION } from '#model/rewrites.ts';
-import type { FilesRequest } from '#ports/data-trees.ts';
 
 // Ends a loss whose files have been put back.
 
