@@ -29,7 +29,7 @@ async function volume(sizes: Record<string, number>) {
     const root = await capture(using, isReread ? null : from);
     return await using.measureLoss({ from, root, settledBefore: 2 * LONG_AGO * 1000, isReread }, never);
   }
-  return { at, loss };
+  return { at, loss, from, capture: (previous: ChunkId) => capture(trees, previous) };
 }
 
 it('counts the pieces that were overwritten, but no append, move or change of metadata', async () => {
@@ -52,4 +52,18 @@ it('takes content that was encrypted with a new data key for the same', async ()
   fs.renameSync(at('moved'), at('moved.jpg'));
   fs.writeFileSync(at('overwritten'), bytesOf(400_000, 9));
   expect((await loss(rotated, true)).lost).toEqual({ files: 1, sizeBytes: 400_000 });
+});
+
+it('finds deleted files again once all of them are back, with any times', async () => {
+  const names = Array.from({ length: 12 }, (_, i) => `${i}.jpg`);
+  const { at, from, capture } = await volume(Object.fromEntries(names.map((name) => [name, 150_000])));
+  for (const name of names) fs.rmSync(at(name));
+  const remnant = await capture(from);
+  const found: boolean[] = [];
+  for (const count of [11, 12]) {
+    for (const [i, name] of names.slice(0, count).entries()) fs.writeFileSync(at(name), bytesOf(150_000, i));
+    const request = { from, between: [remnant], root: await capture(remnant), settledBefore: 2 * LONG_AGO * 1000 };
+    found.push(await trees.hasFilesOf(request, never));
+  }
+  expect(found).toEqual([false, true]);
 });
