@@ -51,8 +51,11 @@ async function listPoints({ driver }: ApiContext, stack: string): Promise<StackP
   const points = historyOf(state, stack);
   if (points.length + stackTasks(state, stack).length + presentRevision(state, stack) === 0)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls lists the stacks' });
+  const listed = points.filter(({ isListed }) => isListed);
+  // Data that has not changed since it was adopted has only a backup from before the stack began.
+  const rows = listed.length > 0 ? listed : points.filter(({ data }) => data.length > 0).slice(-1);
   return {
-    items: points.flatMap((point) => (point.isListed ? viewPoint(point) : [])).reverse(),
+    items: rows.map((point) => viewPoint(point)).reverse(),
     warnings: dataLeftOut(state, stack),
   };
 }

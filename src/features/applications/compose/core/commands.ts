@@ -118,10 +118,9 @@ export const deployStack = defineCommand({
     if (!plan.ok) return plan;
     dropStagedParts(change, body);
     closeRevision(change, name);
-    // The steps of an adoption are no versions of the stack, and a controller's deployment has no revision.
+    // A controller's deployment has no revision, and its stack has no history.
     const changesTasks = plan.steps.some(({ action }) => ['create', 'update', 'remove'].includes(action));
-    if (changesTasks && adoption === undefined && body.revision !== undefined)
-      recordEvent(change, name, { kind: 'deployment' });
+    if (changesTasks && body.revision !== undefined) recordEvent(change, name, { kind: 'deployment' });
     if (transfer !== undefined) applyTransfer(change, transfer);
     if (adoption !== undefined) applyAdoption(change, name, adoption, plan.specs);
     const enforces = enforcesNetworks(change.state, name);
