@@ -161,9 +161,11 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await follow('Back to shop');
   });
 
-  it('audits the deployments, but not the checks while typing', async () => {
+  it('audits the deployments and the restore, but not their plans', async () => {
     const audited = async () =>
-      (await api<{ items: AuditEntry[] }>('GET', '/audit')).items.filter(({ path }) => path.endsWith('/shop/files'));
+      (await api<{ items: AuditEntry[] }>('GET', '/audit')).items.filter(({ path }) =>
+        /\/shop\/(files|history\/restore)$/.test(path),
+      );
     await expect.poll(audited).toHaveLength(3);
   });
 

@@ -14,7 +14,12 @@ const RETRY_MS = 2000;
 
 const RESTORE_FILES = '/v1/volumes/:volume/restore-files';
 /** The page sends many dry runs to these, which would push the real changes out of the log. */
-const PREVIEWED = ['/v1/stacks/:name/files', '/v1/stacks/:name/updates/tasks', RESTORE_FILES];
+const PREVIEWED = [
+  '/v1/stacks/:name/files',
+  '/v1/stacks/:name/updates/tasks',
+  '/v1/stacks/:name/history/restore',
+  RESTORE_FILES,
+];
 /** The page reads thousands of these for its thumbnails. The peer's own log still names each. */
 const PICTURE = '/v1/volumes/:volume/picture';
 const PICTURE_MINUTES = 10;
