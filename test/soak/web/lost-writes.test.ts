@@ -98,7 +98,7 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the page', () => {
   test('says which task lost what in a failover, until the owner has seen it', async () => {
     const tasks = ['orders', 'mail', 'wiki'];
     for (const node of ['node1', 'node2']) await ok('node', 'drain', node);
-    for (const task of tasks) await deploy(task, { onNodeLoss: 'failover', replication: 'none' });
+    for (const task of tasks) await deploy(task, { onPartition: 'keep' });
     for (const node of ['node1', 'node2']) await ok('node', 'undrain', node);
     for (const task of tasks) {
       await inTask(task, 'head -c 3000000 /dev/urandom >old');
