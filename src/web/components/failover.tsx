@@ -8,6 +8,7 @@ import { Card, Link } from './layout.tsx';
 
 /** The tasks that left one machine within this time belong to one failover. */
 const SAME_FAILOVER_MS = 600_000;
+const RECORD_SHOWN_MS = 7 * 86_400_000;
 
 type Recorded = NonNullable<TaskDataView['lastFailover']> & { readonly task: string };
 
@@ -86,7 +87,7 @@ function RecordedFailover({ last, all }: { last: Recorded; all: readonly Recorde
 export function LastFailover() {
   const { failover, tasks } = useCluster();
   const all = tasks.flatMap(({ name, data }) => (data?.lastFailover ? { ...data.lastFailover, task: name } : []));
-  const [last] = all.toSorted((a, b) => b.at - a.at);
+  const [last] = all.filter(({ at }) => Date.now() - at < RECORD_SHOWN_MS).sort((a, b) => b.at - a.at);
   if (last && (!failover || (failover.node !== last.previousNode && failover.at < last.at)))
     return <RecordedFailover last={last} all={all} />;
   return failover && <Timeline failover={failover} />;

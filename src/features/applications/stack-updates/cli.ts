@@ -259,7 +259,7 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
     .addOption(
       new Option('--rollback', 'return all services to the images from before the latest update').conflicts(starting),
     )
-    .option('--with-data', 'with --rollback: also restore the data from before it; newer data is kept as a branch')
+    .option('--with-data', 'with --rollback: also restore the data from before it; newer data is kept as an undo point')
     .addOption(verifyOption('with --with-data: '))
     .option('-y, --yes', 'do not ask before restoring data, ending history, or changing a stack from another file')
     .addOption(formatOption('table, or json'))

@@ -2,6 +2,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { formatTime } from '#model/dates.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { noteFreedSpace } from '#terminal/freed-space.ts';
 import { age, type Column, type Listing, note, print, printList, printWarnings } from '#terminal/output.ts';
@@ -65,7 +66,7 @@ export async function recallBackup(client: ApiClient, entry: TrashView, id: stri
   note(`Backup ${id} is in the trash, with the ${describe(entry)}.`);
   note(`${restoreFromTrashCommand(entry)} brings all of that back instead.`);
   if (flags.dryRun) return false;
-  await confirm('Add only this backup to the present data, as a branch?', flags.yes);
+  await confirm(`Add only this backup to the present data, as ${UNDO_POINT_TEXT}?`, flags.yes);
   await client.json('POST', `/v1/trash/${entry.id}/backups/${id}`);
   return true;
 }

@@ -82,11 +82,11 @@ function advise(state: ClusterState, task: TaskRecord, { fallback }: Rollout): s
     point && `To go back with the stack's files and data from before: task-org restore --stack ${stack} --at ${point}.`,
     !point &&
       hasKeptData &&
-      `To go back with ${ownData} from before, keeping newer data as a branch: ${rollback} --with-data.`,
+      `To go back with ${ownData} from before, keeping newer data as an undo point: ${rollback} --with-data.`,
     !point &&
       needsRestore &&
       restorable.length > 0 &&
-      `To go back with ${describeData(restorable)} from the last backup before, keeping newer data as a branch: ` +
+      `To go back with ${describeData(restorable)} from the last backup before, keeping newer data as an undo point: ` +
         `${restoreCommands(state, task, restorable, { since, rollback }).join('; ')}.`,
     `To go back on the data as it is, if revision ${fallback} can read it: ${rollback}`,
   ]

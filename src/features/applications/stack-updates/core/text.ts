@@ -1,6 +1,7 @@
 import { formatDuration } from '#model/human-units.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import type { TrialResult } from '#model/task-copy.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { type Applied, type Commit, changedTasks, fitted, type Update, type Waiting } from '../model.ts';
 
 const NAMES_SHOWN = 3;
@@ -126,7 +127,7 @@ function adviseOnWaiting(stack: string, { waiting, request }: Update): string | 
 function adviseOnStack(stack: string, { state, applied, rollback }: Update): string | undefined {
   const update = `task-org compose -p ${stack} update`;
   if (state === 'rolled-back' && rollback?.withData && applied?.backups.length)
-    return 'Data written since the update is kept as a branch until you discard it: task-org volume branches';
+    return `Data written since the update is kept as ${UNDO_POINT_TEXT}: task-org volume branches`;
   if (state === 'superseded' && applied?.backups.length)
     return `Its backups from before are kept: ${update} --status --format json`;
   if (state !== 'paused') return undefined;

@@ -96,7 +96,7 @@ const timing = Type.Partial(Timing).properties;
 const StartBody = Closed({ ...Type.Omit(UpdateRequest, ['minAgeMs']).properties, ...timing });
 const ScheduleBody = Closed({ ...Type.Partial(Schedule).properties, cron: Schedule.properties.cron });
 const RollbackBody = Closed({
-  withData: Type.Optional(Type.Boolean({ description: 'also restore the data; newer data is kept as a branch' })),
+  withData: Type.Optional(Type.Boolean({ description: 'also restore the data; newer data is kept as an undo point' })),
 });
 
 export function updateRoutes(app: Routes, api: ApiContext): void {

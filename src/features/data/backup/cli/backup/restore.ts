@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import type { RestoreView, VolumeDetail } from '#services/api/schemas-data.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { confirm } from '#terminal/confirm.ts';
@@ -20,7 +21,7 @@ function printRestored(id: string, done: RestoreView): string | undefined {
   const [before, former] = [stateBefore(done.warnings), shortId(done.former)];
   const line =
     done.into === undefined
-      ? `the ${before} is branch ${former}; back to it: task-org volume promote ${id} ${former}`
+      ? `the ${before} is undo point ${former}; back to it: task-org volume promote ${id} ${former}`
       : `its volumes are in ${done.into}; back to the ${before}: task-org backup restore ${done.into} ${former}`;
   note(line);
   return line;
@@ -39,8 +40,8 @@ export async function restoreFrom(
   const chosen = typeof backup === 'object' ? backupAt(volume, backup.atMs, backup.timeOf) : backupById(volume, backup);
   note(`${id} continues from ${describeBackup(chosen)}.`);
   const kept = volume.replication?.hasLostData
-    ? 'the damaged copies stay on their disks, and are not saved as a branch'
-    : 'the current data is kept as a branch';
+    ? 'the damaged copies stay on their disks, and get no undo point'
+    : `the current data is kept as ${UNDO_POINT_TEXT}`;
   note(`Later writes are not in it; ${kept}.`);
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
   await warnOfStoppedDependencies(client, [chosen]);
@@ -56,7 +57,7 @@ export async function restoreFrom(
 export function restoreCommand(backup: Command): void {
   const command = backup
     .command('restore [task] [backup...]', { hidden: true })
-    .description('restore a task from a backup (default: the newest); its current data is kept as a branch')
+    .description('restore a task from a backup (default: the newest); its current data is kept as an undo point')
     .option(
       '--at <time>',
       'the last backup at or before this: an age (10m) or a time (2026-05-31T08:00, local unless it has a zone); a date alone is the end of that local day',

@@ -7,6 +7,7 @@ import { bytes, type Listing, note, print, shortId } from '#terminal/output.ts';
 import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
 import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
+import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { describeMoments, instantAt } from './instants.ts';
 import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 
@@ -105,7 +106,7 @@ export async function restoreStack(
   for (const one of chosen) note(`${one.set} continues from ${describeBackup(one)}.`);
   for (const line of describeMoments(history, chosen, atMs, `task-org restore --stack ${stack}`)) note(line);
   for (const warning of warnings) note(`warning: ${warning}`);
-  note('Later writes are not in them; the current data is kept as branches.');
+  note(`Later writes are not in them; the current data is kept as ${UNDO_POINT_TEXT}.`);
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
   await warnOfStoppedDependencies(client, chosen, stack);
   await noteCost(client, chosen, verify);
