@@ -23,7 +23,7 @@ export const SnapshotView = Type.Object({
   pinned: Flag('it does not expire'),
   keptFor: Type.Optional(Type.Enum(KEPT_FOR, { description: 'why it is pinned' })),
   restoredAt: Type.Optional(Type.Number({ description: 'epoch ms at which it was last restored' })),
-  isUndoPoint: Flag('a branch that a restore replaced'),
+  isUndoPoint: Flag('a restore replaced it; it may be a backup too'),
 });
 export type SnapshotView = Static<typeof SnapshotView>;
 

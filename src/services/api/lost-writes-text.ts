@@ -1,6 +1,7 @@
 import { formatBytes } from '#model/human-units.ts';
 import { shortId } from '#model/terminal-text.ts';
-import type { BackupView, LostWritesView } from './schemas-data.ts';
+import type { BackupView } from './schemas-data.ts';
+import type { LostWritesView } from './schemas-lost-writes.ts';
 
 // The page bundles this file, so it imports only types and wording.
 

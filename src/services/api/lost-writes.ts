@@ -2,7 +2,8 @@ import { peerName } from '#core/state/peer-name.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { DataSetRecord } from '#model/backups.ts';
 import { mayHaveLostWrites } from '#model/failovers.ts';
-import type { LostWritesView, TaskDataView } from './schemas-data.ts';
+import type { TaskDataView } from './schemas-data.ts';
+import type { LostWritesView } from './schemas-lost-writes.ts';
 
 const secondsOf = (ms: number | null): number | null => (ms === null ? null : Math.ceil(ms / 1000));
 

@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { KEPT_FOR } from '#model/kept-backups.ts';
+import { Differs, LastFailoverView, LostWritesView, MissingSeconds } from './schemas-lost-writes.ts';
 
 // The API's words for backups, branches and what would be lost.
 
@@ -30,35 +31,6 @@ export const OnlyCopiesView = Type.Object({
 });
 
 /** What would survive if the task's machine died now. With several replicas, the worst case. */
-const Differs = Type.Object(
-  { files: Type.Number(), sizeBytes: Type.Number() },
-  { description: 'of lost writes: the files that the data lacks or has with other content' },
-);
-
-const MissingSeconds = Nullable(Type.Number({ description: 'at most this many seconds of writes; null if unknown' }));
-
-const LostWritesView = Type.Object({
-  kind: Type.Enum(['estimate', 'all', 'branch', 'unknown'], {
-    description:
-      'estimate: a failover started from older data. all: it found no backup. branch: the writes are kept. unknown: a branch of an earlier release',
-  }),
-  set: Type.String({ description: 'TASK.SLOT' }),
-  index: Type.Number({ description: 'its position in the log' }),
-  node: Type.String({ description: 'where they were written' }),
-  missingSeconds: Type.Optional(MissingSeconds),
-  backup: Type.Optional(Type.String({ description: 'the id of the branch' })),
-  differs: Type.Optional(Differs),
-});
-export type LostWritesView = Static<typeof LostWritesView>;
-
-const LastFailoverView = Type.Object({
-  at: Type.Number({ description: 'epoch ms' }),
-  node: Type.String({ description: 'the machine that took over' }),
-  previousNode: Type.String(),
-  source: Type.Enum(['backup', 'local', 'empty', 'replica'], { description: 'what it started from' }),
-  missingSeconds: MissingSeconds,
-});
-
 export const TaskDataView = Type.Object({
   recoveryPointAt: Nullable(
     Type.Number({ description: 'epoch ms: all that was written before is elsewhere too; null = nothing is' }),

@@ -237,14 +237,14 @@ function Browser({ set }: { set: string }) {
         </label>
       )}
       {warnings.length > 0 && <Notice>{warnings.join('\n')}</Notice>}
-      {shown?.kind === 'branch' && (
+      {(shown?.kind === 'branch' || shown?.isUndoPoint) && (
         <>
           <p>
             {shown.isUndoPoint ? 'A restore replaced this data.' : 'The task does not have these writes.'} Put single
             files back, use all of it, or discard it.
           </p>
           <div class="chips">
-            <BackupActions backup={{ ...shown, set }} onDone={showPresent} />
+            <BackupActions backup={{ ...shown, set, kind: 'branch' }} onDone={showPresent} />
           </div>
         </>
       )}

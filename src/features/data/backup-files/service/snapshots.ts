@@ -40,7 +40,7 @@ export class Snapshots {
       ...(pinned && { pinned: true }),
       ...keptForOf(pinned),
       ...(restoredAt !== undefined && { restoredAt }),
-      ...('isUndoPoint' in backup && { isUndoPoint: true }),
+      ...(set?.branches.some((one) => one.root === root && one.isUndoPoint) && { isUndoPoint: true }),
     } as const;
     return { view, ...this.#paths.of(backup) };
   }
