@@ -65,7 +65,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
       pushed.push({ at: Date.now(), app, db });
       home.server.push(`Shop ${app} on database ${db}`, { 'shop/compose.yaml': project });
     }
-    const untilDeployed = () => expect.poll(async () => (await home.cli('git sync')).code, WAIT).toBe(0);
+    const untilDeployed = () => vi.waitFor(() => home.must('git sync'), WAIT);
 
     function expectAsTold(point: StackPoint, found: Awaited<ReturnType<typeof stateOf>>): void {
       const what = `${point.id}, ${point.description}`;
