@@ -5,7 +5,7 @@ import { ChunkIdSchema, Closed, DataSetIdSchema, NodeIdSchema, Null, Str, Whole 
 import { COPIES_VERSION as since, CopyNotes, TrialResult } from '#model/task-copy.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
 import { StackName } from '#features/applications/compose/model.ts';
-import { PointId } from '#features/applications/stack-history/schemas.ts';
+import { PointId } from '#features/applications/stack-history/model.ts';
 
 export const COPY_LIMITS = {
   /** In the whole cluster, at one time. */

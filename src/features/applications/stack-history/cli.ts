@@ -6,7 +6,8 @@ import { clientAction, examples, listOptions } from '#terminal/command.ts';
 import { age, type Column, type ListOptions, note, printList, printWarnings } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { showTaskHistory } from '#features/applications/rolling-updates/cli.ts';
-import { POINT_PATTERN, type StackPoint, type StackPoints } from './schemas.ts';
+import { POINT_PATTERN } from './model.ts';
+import type { StackPoint, StackPoints } from './schemas.ts';
 
 export const historyPath = (stack: string): string => `/v1/stacks/${encodeURIComponent(stack)}/history`;
 

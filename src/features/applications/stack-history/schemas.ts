@@ -1,17 +1,14 @@
 import { type Static, Type } from 'typebox';
-import { Closed, Null, Str } from '#model/record-schemas.ts';
+import { Closed, Null } from '#model/record-schemas.ts';
 import { ReplacedData } from '#services/api/schemas-data.ts';
+import { PointChoice, PointKind } from './model.ts';
 
-export const POINT_PATTERN = '^p[0-9a-f]{7}$';
-export const PointId = Type.String({ pattern: POINT_PATTERN, description: "a point of the stack's history" });
 const Sentences = (description: string) => Type.Array(Type.String(), { description });
 
 export const StackPoint = Type.Object({
   id: Type.String(),
   at: Type.Number({ description: 'epoch ms' }),
-  kind: Type.Enum(['deployment', 'commit', 'update', 'backup', 'manual', 'held', 'failover', 'restore', 'deletion'], {
-    description: 'backup is a routine one; a deployment, commit, update, restore or deletion has the state before it',
-  }),
+  kind: PointKind,
   description: Type.String(),
   revision: Null(Type.Integer({ description: 'of the stored files' })),
   images: Type.Array(Type.Object({ service: Type.String(), image: Type.String() })),
@@ -26,19 +23,6 @@ export const StackPoints = Type.Object({
   warnings: Sentences('such as data that no point has'),
 });
 export type StackPoints = Static<typeof StackPoints>;
-
-/** As many as fit in one command. */
-const MAX_BACKUPS = 256;
-
-export const PointChoice = Closed({
-  point: Type.Optional(PointId),
-  atMs: Type.Optional(Type.Integer({ minimum: 0, description: 'the stack as it was at this time, in epoch ms' })),
-  backups: Type.Optional(
-    Type.Array(Str(128), { minItems: 1, maxItems: MAX_BACKUPS, description: 'ids; add atMs for the other data sets' }),
-  ),
-  mixTimes: Type.Optional(Type.Boolean({ description: "with atMs: each data set's own last backup" })),
-});
-export type PointChoice = Static<typeof PointChoice>;
 
 export const GoBackRequest = Closed({
   ...PointChoice.properties,

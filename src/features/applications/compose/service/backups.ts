@@ -2,6 +2,7 @@ import { commonInstants, recordInstant } from '#core/backup/instants.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { eventsOf, pointId, STACK_EVENTS_VERSION } from '#core/state/stack-events.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { type BackupRecord, type ChunkId, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -9,7 +10,7 @@ import { writtenHostPaths } from '#model/host-access.ts';
 import type { NodeId } from '#model/ids.ts';
 import { MAX_INSTANT_SETS } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
-import { isActive } from '#model/records.ts';
+import { isActive, type TaskRecord } from '#model/records.ts';
 import { writtenShares } from '#model/shares.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, settleAll } from '#services/api/context.ts';
@@ -80,6 +81,13 @@ function machineOf({ task, slot }: SlotData): NodeId | undefined {
   return state?.kind === 'assigned' ? state.node : undefined;
 }
 
+/** A warning about the task's data that is in none of its stack's data sets. */
+export function pathsLeftOut(state: ClusterState, task: TaskRecord): string[] {
+  const { spec } = task;
+  const paths = [...dataLocation(state, task).leftBehind, ...writtenHostPaths(spec), ...writtenShares(spec)];
+  return paths.length === 0 ? [] : [`${paths.join(', ')} of ${spec.name} is left out: it is in no volume`];
+}
+
 /** The data sets of the stack's tasks; after `down`, those that they left. */
 async function dataOf(api: ApiContext, name: string) {
   const { peer } = api.driver;
@@ -106,14 +114,7 @@ async function dataOf(api: ApiContext, name: string) {
         (slot) =>
           `${slot.id} is left out: ${isOffsite(slot) ? 'its backups are only off-site' : 'it has no backup, and does not run'}`,
       ),
-    ...tasks.flatMap((task) => {
-      const paths = [
-        ...dataLocation(state, task).leftBehind,
-        ...writtenHostPaths(task.spec),
-        ...writtenShares(task.spec),
-      ];
-      return paths.length === 0 ? [] : `${paths.join(', ')} of ${task.spec.name} is left out: it is in no volume`;
-    }),
+    ...tasks.flatMap((task) => pathsLeftOut(state, task)),
   ];
   return { tasks, slots, warnings };
 }

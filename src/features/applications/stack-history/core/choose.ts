@@ -6,7 +6,7 @@ import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { NEAR_INSTANT_MS } from '#model/instants.ts';
 import { withEntry } from '#features/data/trash/core.ts';
-import type { PointChoice } from '../schemas.ts';
+import type { PointChoice } from '../model.ts';
 import { dataTimeOf, dataUpTo, isMixed, isSameData, type Point, type PointData, pointsOf } from './points.ts';
 import { type Version, versionsOf } from './versions.ts';
 

@@ -16,7 +16,7 @@ import { NEAR_INSTANT_MS } from '#model/instants.ts';
 import { isActive } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
-import type { StackPoint } from '../schemas.ts';
+import type { PointKind } from '../model.ts';
 import { describeChanges } from './changes.ts';
 import { type Version, versionsOf } from './versions.ts';
 
@@ -32,7 +32,11 @@ export interface PointData {
   readonly backup: BackupRecord;
 }
 
-export interface Point extends Pick<StackPoint, 'id' | 'at' | 'kind' | 'description'> {
+export interface Point {
+  readonly id: string;
+  readonly at: number;
+  readonly kind: PointKind;
+  readonly description: string;
   readonly version: Version;
   readonly data: readonly PointData[];
   /** Its backups may show different moments. */

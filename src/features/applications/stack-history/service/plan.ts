@@ -1,4 +1,3 @@
-import { dataLocation } from '#core/state/data-location.ts';
 import { presentSpecs, STACK_EVENTS_VERSION } from '#core/state/stack-events.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
@@ -6,14 +5,13 @@ import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf, newestBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { writtenHostPaths } from '#model/host-access.ts';
 import { currentPins, replacesImage } from '#model/image-pin.ts';
 import { hasEnded } from '#model/records.ts';
-import { writtenShares } from '#model/shares.ts';
 import { holdsVolume } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { type PlanStep, planDeployment, presentRevision, revisionsOf } from '#features/applications/compose/core.ts';
 import { type FilesRef, stacks, stackTasks } from '#features/applications/compose/model.ts';
+import { pathsLeftOut } from '#features/applications/compose/service.ts';
 import { revertedSpec } from '#features/applications/rolling-updates/core.ts';
 import { keepsReplicas } from '#features/applications/rolling-updates/model.ts';
 import { isStopped, servicesOf, withHold } from '#features/applications/stack-updates/core.ts';
@@ -98,9 +96,8 @@ export const isStoppedByOwner = (state: ClusterState, stack: string): boolean =>
 
 /** The data that stays as it is, whichever point the stack goes back to. */
 export const dataLeftOut = (state: ClusterState, stack: string): string[] =>
-  stackTasks(state, stack).flatMap((task) => {
-    const { spec } = task;
-    if (isOffsiteOnly(spec)) return `${spec.name} is left out: its backups are only off-site`;
-    const paths = [...dataLocation(state, task).leftBehind, ...writtenHostPaths(spec), ...writtenShares(spec)];
-    return paths.length === 0 ? [] : `${paths.join(', ')} of ${spec.name} is left out: it is in no volume`;
-  });
+  stackTasks(state, stack).flatMap((task) =>
+    isOffsiteOnly(task.spec)
+      ? `${task.spec.name} is left out: its backups are only off-site`
+      : pathsLeftOut(state, task),
+  );
