@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { apiSocket } from '#chaos/scenario/peer-command.ts';
@@ -45,6 +45,9 @@ describe.concurrent('a renamed stack', () => {
     expect(await run('backup ls shop-db')).toMatchObject(refusal('no task'));
     expect((await store.up({ db: 'a' })).steps).toMatchObject([{ action: 'unchanged' }]);
     await expect(shop.up({ db: 'a' })).rejects.toThrow('is now called store');
+    const file = join(cluster.dataDir(1), 'compose.yaml');
+    writeFileSync(file, 'name: shop\nservices: {db: {image: a}}');
+    expect(await run(`compose -f ${file} up -d --yes`)).toMatchObject(refusal('is now called store'));
 
     const rows = (await ok('backup ls store-db --format json')).trim().split('\n');
     const { id } = rows.map((row) => JSON.parse(row)).find(({ keptFor }) => keptFor === 'manual');

@@ -147,6 +147,7 @@ export const StackIdentity = Type.Object({
     { description: 'for each machine on which up was run: the last folder' },
   ),
   folderLinks: Type.Optional(Type.Array(FolderLink, { description: 'the shared folders that it may mount' })),
+  renamedTo: Type.Optional(Type.String({ description: 'its present name, if this is a former one' })),
   commonDevices: Type.Optional(Type.Array(Type.String(), { description: 'the devices that every machine has' })),
 });
 export type StackIdentity = Static<typeof StackIdentity>;

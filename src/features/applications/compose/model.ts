@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { defineRecord } from '#core/state/descriptors.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { NAME_PATTERN, TaskSpec } from '#model/task-spec.ts';
@@ -80,6 +81,14 @@ export const stackTasks = (state: Pick<ClusterState, 'tasks'>, stack: string): T
   [...state.tasks.values()]
     .filter((task) => task.spec.stack === stack)
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1));
+
+/** A renamed stack's folder may still have the former name, under which it would start a second time, without data. */
+export function expectNotRenamed(name: string, renamedTo: string | undefined): void {
+  if (renamedTo === undefined) return;
+  throw new TaskOrgError('refused', `stack ${name} is now called ${renamedTo}`, {
+    hint: `set name: ${renamedTo} in the Compose file, or use -p ${renamedTo}; to free the name for another stack: task-org compose -p ${name} down -v`,
+  });
+}
 
 export const dataOwnersOf = (state: ClusterState, stack: string): readonly string[] =>
   stacks.get(state, stack)?.dataOwners ?? [];

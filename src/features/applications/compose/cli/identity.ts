@@ -3,6 +3,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { ignoreUnavailable } from '#features/data/project-volumes/client.ts';
 import type { StackIdentity } from '../files-schemas.ts';
 import type { Project } from '../loader/load-project.ts';
+import { expectNotRenamed } from '../model.ts';
 import { withImportedBinds } from './import-binds.ts';
 import { stackRoute } from './project.ts';
 
@@ -16,9 +17,11 @@ export function folderId(directory: string): string | undefined {
   return stats && `${stats.ino}-${stats.birthtimeMs}`;
 }
 
-/** The project with the volumes under which the cluster has its data. */
-export async function withStoredVolumes(client: ApiClient, project: Project): Promise<Project> {
-  const { volumes: knownVolumes, folderLinks, commonDevices } = (await fetchIdentity(client, project.name)) ?? {};
+/** The project with the volumes under which the cluster has its data. If it `isDeployed` now, a former name is refused. */
+export async function withStoredVolumes(client: ApiClient, project: Project, isDeployed = false): Promise<Project> {
+  const identity = await fetchIdentity(client, project.name);
+  if (isDeployed) expectNotRenamed(project.name, identity?.renamedTo);
+  const { volumes: knownVolumes, folderLinks, commonDevices } = identity ?? {};
   const imported = await withImportedBinds(client, { ...project, ...(knownVolumes && { knownVolumes }) });
   return { ...imported, ...(folderLinks && { folderLinks }), ...(commonDevices && { commonDevices }) };
 }

@@ -114,7 +114,7 @@ export async function prepare(
   const replication = flags.replication ?? kept?.replication;
   setProjectReplication(loaded, replication);
   // An adoption has chosen its shared folders, since the same path may have other files on its machine.
-  const current = { ...(await withStoredVolumes(client, chosen)), ...(adopting && { folderLinks: [] }) };
+  const current = { ...(await withStoredVolumes(client, chosen, true)), ...(adopting && { folderLinks: [] }) };
   if (flags.importBinds) await checkForUp(flags, () => expectOriginalsUnchanged(client, current));
   if (!adopting && !stored) await expectDataKept(client, current, flags, options.bindSources === undefined);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);

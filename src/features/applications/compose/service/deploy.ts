@@ -37,7 +37,7 @@ import { revisionRefusal } from '../core/revisions.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { withJoinedDockerNetworks } from './docker-networks.ts';
 import { withImportedImageVolumes } from './imported-volumes.ts';
-import { stacks, stacksWithData, stackTasks } from '../model.ts';
+import { expectNotRenamed, stacks, stacksWithData, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { backUpBeforeDeployment } from './back-up-first.ts';
 import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts';
@@ -89,7 +89,7 @@ export async function deploy(
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
   expectNoCopy(peer.state(), name);
-  expectNotRenamed(peer.state(), name);
+  expectNotRenamed(name, renamedStacks.get(peer.state(), name)?.to);
   expectAdoptionKept(peer.state(), name, request);
   const stale = revisionRefusal(peer.state(), name, request.revision);
   if (stale !== undefined) throw new TaskOrgError('refused', `stack ${name}: ${stale.reason}`);
@@ -270,15 +270,6 @@ function expectNoForeignData(state: ClusterState, stack: string, { name }: TaskS
         hint: `rename the service, or delete that stack with its data: task-org compose -p ${owners[0]} down -v`,
       },
     );
-}
-
-/** Its folder still has the former name, under which it would start a second time, without data. */
-function expectNotRenamed(state: ClusterState, name: string): void {
-  const { to } = renamedStacks.get(state, name) ?? {};
-  if (to === undefined) return;
-  throw new TaskOrgError('refused', `stack ${name} is now called ${to}`, {
-    hint: `set name: ${to} in the Compose file, or use -p ${to}; to free the name for another stack: task-org compose -p ${name} down -v`,
-  });
 }
 
 /** A client that does not know the choices would mount the folders of an adopted stack as they were under Docker. */

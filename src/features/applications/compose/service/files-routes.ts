@@ -1,6 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { definitionVersion } from '#core/state/definition-version.ts';
+import { renamedStacks } from '#core/state/renamed-stacks.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { nodeId } from '#model/ids.ts';
@@ -84,7 +85,9 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       const folderLinks = folderLinksOf(peer.state(), name, peer.self).filter(
         ({ folder }) => permit === undefined || stacksUsing(peer.state(), folder, peer.self).includes(name),
       );
+      const renamedTo = renamedStacks.get(peer.state(), name)?.to;
       return {
+        ...(renamedTo !== undefined && { renamedTo }),
         ...(folderLinks.length > 0 && { folderLinks }),
         commonDevices: commonDevices(peer.state(), peer.facts()),
         volumes: await knownVolumes(api, name),

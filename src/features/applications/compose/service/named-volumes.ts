@@ -1,4 +1,5 @@
 import { posix } from 'node:path';
+import { dataLocation } from '#core/state/data-location.ts';
 import { dependentsOf } from '#core/state/groups.ts';
 import { isSeedSet } from '#core/state/trash.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -83,6 +84,9 @@ function volumesIn(
   projectOf: ProjectOf,
 ): StoredVolume[] {
   const { id: set, task } = slot;
+  // The owner of its group has the volumes of its image.
+  if (task?.spec.group !== undefined && slot.set === undefined && dataLocation(state, task).leftBehind.length === 0)
+    return [];
   const { taskName } = partsOfDataSet(set);
   const stack = stackOf(state, slot, volumesAmong(parts ?? []));
   const project = stack === undefined ? undefined : projectOf(stack);
