@@ -31,9 +31,10 @@ export const seedName = (project: string, path: string, ofFiles: string, suffix:
 /** Holds the base of an adopted folder's first merge: git's files, as they were when the folder had them already. No task names it. */
 export const baseSeed = (project: string, volume: string): string => seedName(project, volume, volume, ADOPTED_SUFFIX);
 
+const withoutProject = (seed: string): string => seed.replace(/^files-[0-9a-f]{12}-/, '');
+
 /** A seed keeps the hashes of its path and its files when its stack is renamed. */
-export const isSameSeed = (a: string, b: string): boolean =>
-  a.split('-').slice(2).join() === b.split('-').slice(2).join();
+export const isSameSeed = (a: string, b: string): boolean => withoutProject(a) === withoutProject(b);
 
 export const hasDigest = (seed: string, ofFiles: string): boolean => seed.endsWith(`-${digest(ofFiles, 32)}`);
 
