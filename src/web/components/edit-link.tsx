@@ -3,7 +3,6 @@ import { can } from '../state/session.ts';
 import { lazy } from './lazy.tsx';
 
 export const Edit = lazy(() => import('../pages/edit.tsx'), 'Edit');
-export const StackRevisions = lazy(() => import('../pages/stack-revisions.tsx'), 'StackRevisions');
 
 export const HistoryLink = ({ stack, label = 'History' }: { stack: string; label?: string }) => (
   <a class="button" href={href('stacks', stack, 'history')}>

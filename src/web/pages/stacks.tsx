@@ -1,7 +1,7 @@
 import type { StackView } from '#features/applications/compose/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
 import { CopyNotice } from '../components/copy-notice.tsx';
-import { Edit, EditLink, HistoryLink, StackRevisions } from '../components/edit-link.tsx';
+import { Edit, EditLink, HistoryLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
 import { Repositories, StackGit } from '../components/git.tsx';
@@ -21,6 +21,7 @@ import { useQuery } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
 import { TaskSections } from './task.tsx';
 
+const StackRevisions = lazy(() => import('./stack-revisions.tsx'), 'StackRevisions');
 const StackCopies = lazy(() => import('../components/stack-copies.tsx'), 'StackCopies');
 const StackHistory = lazy(() => import('../components/stack-history.tsx'), 'StackHistory');
 const HistoryPage = lazy(() => import('../components/stack-history.tsx'), 'HistoryPage');
