@@ -96,6 +96,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
 
     beforeAll(async () => {
       home = new GitHome('tohist', '10.173.40.0/24', 3);
+      home.cluster.fleet.hasDefaults = true;
       await home.up();
       images = shopVersions(home.registry);
       for (const version of ['16', '17']) await images.pushDatabase(version, version);

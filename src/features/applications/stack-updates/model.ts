@@ -250,7 +250,6 @@ export type UpdateView = Static<typeof UpdateView>;
 export const UpdatesView = Type.Object({
   items: Type.Array(UpdateView, { description: 'newest first' }),
   schedule: Type.Optional(StoredSchedule),
-  canRollBack: Type.Boolean(),
   excluded: Type.Array(Type.Object({ service: Type.String(), reason: Type.String() }), {
     description: 'services that an update leaves as they are',
   }),

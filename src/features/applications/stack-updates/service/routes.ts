@@ -11,7 +11,7 @@ import { StackParams as params } from '#features/applications/compose/schemas.ts
 import { firstFiring } from '#features/compute/jobs/core.ts';
 import { beginUpdate, rollBackUpdate, scheduleUpdates } from '../core/commands.ts';
 import { pauseWarnings } from '../core/pause-warnings.ts';
-import { reversibleUpdate, serviceName, servicesOf, whyExcluded } from '../core/plan.ts';
+import { serviceName, servicesOf, whyExcluded } from '../core/plan.ts';
 import {
   activeUpdates,
   endedUpdates,
@@ -28,7 +28,6 @@ import {
   updateSchedules,
 } from '../model.ts';
 import { adviseAfter, describeUpdate } from '../core/text.ts';
-import { whyNotUndoable } from '../core/edits.ts';
 
 export function viewUpdate(stack: string, update: Update, isLatest: boolean): UpdateView {
   const { id, state, startedAt, isScheduled, changes, applied, edit, trial, waiting } = update;
@@ -57,11 +56,9 @@ function viewUpdates(state: ClusterState, stack: string): UpdatesView {
   if (tasks.length + all.length === 0 && schedule === undefined)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls lists them' });
   const services = tasks.filter(({ spec }) => spec.service !== undefined);
-  const last = reversibleUpdate(state, stack);
   return {
     items: all.map((update) => viewUpdate(stack, update, update === all.at(-1))).reverse(),
     ...(schedule && { schedule }),
-    canRollBack: active === undefined && last !== undefined && !(last.edit && whyNotUndoable(state, stack, last.edit)),
     excluded: services.flatMap((task) => {
       const reason = whyExcluded(task);
       return reason === undefined ? [] : { service: serviceName(task), reason };
