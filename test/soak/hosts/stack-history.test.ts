@@ -171,7 +171,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
           expect((await home.cli('git sync')).code).toBe(1);
           expect(await home.link('shop')).toMatchObject({
             state: 'held',
-            questions: expect.arrayContaining([expect.stringContaining('taken back')]),
+            detail: expect.stringContaining('was taken back'),
           });
         }
         await goBack(undo ?? 'none');
