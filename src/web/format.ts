@@ -14,6 +14,11 @@ export const count = (n: number, noun: string): string => `${n.toLocaleString()}
 /** In the browser's zone, with its offset, so that the command line reads it as the same instant anywhere. */
 export const dateTime = (at: number, unit: TimeUnit = 'second'): string =>
   formatTime(at, { unit, offsetMinutes: localOffset(at) });
+/** A peer writes the times in its sentences in UTC. */
+export const withLocalTimes = (text: string): string =>
+  text.replaceAll(/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d\.\d{3}) UTC/g, (_, day, time) =>
+    dateTime(Date.parse(`${day}T${time}Z`)),
+  );
 export const clockTime = (at: number): string => dateTime(at).slice(11, 19);
 
 /** `Today`, `Yesterday`, or the date with its weekday, in the browser's zone. */

@@ -1,6 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import { createCatalog } from '#core/state/catalog.ts';
 import { endReplacement, replacements } from '#core/state/replacements.ts';
+import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
 import { backupCore, replacementController } from '#features/data/backup/core.ts';
@@ -136,6 +137,29 @@ describe.each([10, 11])('at records version %i', (version) => {
     const c = cluster(version);
     c.n2.status = 'dead';
     expect((await c.restore({ readsData: true })).warnings).toEqual([expect.stringContaining('does not answer')]);
+    expect(c.view()).toEqual(RESTORED);
+  });
+});
+
+describe("a replicated volume's machine that fails during the stop", () => {
+  function failing(inSync: string[]) {
+    const c = cluster();
+    const volume = { id: 'a'.repeat(32), epochId: 'e1', term: 1, primary: 'n2', inSync, active: { chosen: '' } };
+    replicatedVolumes.put({ state: c.state, puts: new Map() } as never, SET, volume as never);
+    const ahead = async () => void Object.assign(c.n2, { status: 'dead' });
+    return { ...c, restore: () => c.restore({ ahead }) };
+  }
+
+  it('ends a restore once, because the other copy has writes that its undo would lack', async () => {
+    const c = failing(['n2', 'n1']);
+    await expect(c.restore()).rejects.toThrow(/nothing was changed, because .* failed before the last writes of db.0/);
+    expect(c.view()).toEqual(UNCHANGED);
+    expect((await c.restore()).warnings).toEqual([expect.stringContaining('no final backup')]);
+  });
+
+  it('does not end it if no other copy is in sync', async () => {
+    const c = failing(['n2']);
+    expect((await c.restore()).warnings).toEqual([expect.stringContaining('no final backup')]);
     expect(c.view()).toEqual(RESTORED);
   });
 });

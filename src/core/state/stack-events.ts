@@ -34,6 +34,8 @@ const StackEvent = Closed({
   /** Digests. The list is empty if the stack was down. */
   specs: Type.Array(Str(32)),
   data: Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema })),
+  /** The stack was stopped for this, but `data` may lack its last writes. */
+  lacksWrites: Type.Optional(Type.Literal(true)),
 });
 export type StackEvent = Static<typeof StackEvent>;
 
@@ -70,10 +72,10 @@ export const newestData = (state: ClusterState, sets: readonly DataSetId[]): Sta
     return newest === undefined ? [] : { set, root: newest.root };
   });
 
-/** Names a point of a stack's history. `key` is the log index of an event or an instant, or the id of a backup. */
-export const pointId = (stack: string, key: number | string): string => `p${digestOf([stack, key]).slice(0, 7)}`;
+/** Names a point of a stack's history. `key` is the log index of an event or an instant, or the id of a backup. A rename keeps an index. */
+export const pointId = (key: number | string): string => `p${digestOf(key).slice(0, 7)}`;
 
-export interface EventDraft extends Pick<StackEvent, 'kind' | 'note' | 'revision'> {
+export interface EventDraft extends Pick<StackEvent, 'kind' | 'note' | 'revision' | 'lacksWrites'> {
   /** By default the present ones. */
   readonly specs?: readonly TaskSpec[];
   readonly data?: StackEvent['data'];

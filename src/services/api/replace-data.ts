@@ -19,7 +19,7 @@ import { isActive, type TaskRecord } from '#model/records.ts';
 import type { RestoreTarget } from '#model/restore-needs.ts';
 import { whySharedVolumesAreBusy } from '#model/shared-volumes.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, retrying, settleAll } from './context.ts';
-import { saveLastWrites } from './last-writes.ts';
+import { saveLastWrites, watchPrimaries } from './last-writes.ts';
 import { compareIfCheap } from './present-data.ts';
 import { prepareRestore } from './restore-plan.ts';
 import type { ReplacedData } from './schemas-data.ts';
@@ -95,6 +95,8 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
   if (isGuarded && kind !== 'update')
     await expectNoConflict(ctx, what, { kind, tasks: idsOf(tasks), driver: ctx.self });
   expectStoppable(tasks);
+  // Its undo must have the last writes.
+  const expectPrimaries = watchPrimaries(ctx, kind === 'restore' ? sets : []);
   const id = clusterSupports(peer.state(), REPLACEMENT_VERSION)
     ? Buffer.from(ctx.random.bytes(16)).toString('hex')
     : undefined;
@@ -136,6 +138,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     );
     const warnings = (await settleAll(sets.map((set) => saveLastWrites(ctx, set, readsData ? OR_ELSE : {})))).flat();
     await retrying(ctx, async () => expectOk(await ctx.driver.readCurrent(), what));
+    expectPrimaries();
     const commands = await replacement.stage(id, warnings);
     const before = sets.map(newestOf);
     if (replacement.stack && warnings.length === 0) await markInstant(ctx, sets);

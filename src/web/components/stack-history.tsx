@@ -2,7 +2,8 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { CopyView } from '#features/applications/stack-copies/schemas.ts';
 import type { GoBackResult, StackPoint, StackPoints } from '#features/applications/stack-history/schemas.ts';
 import { parseTime } from '#model/typed-time.ts';
-import { clockTime, count, dateTime, dayOf } from '../format.ts';
+import type { TaskView } from '#services/api/schemas.ts';
+import { clockTime, count, dateTime, dayOf, withLocalTimes } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { cluster, useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
@@ -10,7 +11,8 @@ import { href } from '../state/router.ts';
 import { can } from '../state/session.ts';
 import '../styles/history.css';
 import { Action, textOf } from './forms.tsx';
-import { Card, type Children, Empty, Heading, Loaded, Notice } from './layout.tsx';
+import { Card, type Children, Empty, Heading, Link, Loaded, Notice } from './layout.tsx';
+import { TaskState } from './outage.tsx';
 import { CopyPreview } from './stack-copies.tsx';
 
 // The points of a stack's history, each of which is its files, images and data together.
@@ -48,13 +50,13 @@ function Plan({ stack, choice }: { stack: string; choice: Choice }) {
       {({ point, changes, warnings }) => (
         <>
           <input type="hidden" name="point" value={point.id} />
-          <p>{changes[0]}</p>
+          <p>{withLocalTimes(changes[0] ?? '')}</p>
           <ul class="problems">
             {changes.slice(1).map((line) => (
-              <li key={line}>{line}</li>
+              <li key={line}>{withLocalTimes(line)}</li>
             ))}
           </ul>
-          {warnings.length > 0 && <Notice>{warnings.join('\n')}</Notice>}
+          {warnings.length > 0 && <Notice>{withLocalTimes(warnings.join('\n'))}</Notice>}
         </>
       )}
     </Loaded>
@@ -62,15 +64,18 @@ function Plan({ stack, choice }: { stack: string; choice: Choice }) {
 }
 
 function GoBack({ stack, choice, onDone, label = 'Go back' }: Props & { choice: Choice; label?: string }) {
+  const [isBusy, setBusy] = useState(false);
   const run = async (form: FormData): Promise<GoBackResult> => {
     if (!form.has('point')) throw new Error('Nothing was changed, because there is no plan yet.');
-    const done = await restore(stack, { point: textOf(form, 'point') });
+    setBusy(true);
+    const done = await restore(stack, { point: textOf(form, 'point') }).finally(() => setBusy(false));
     onDone({ restore: done });
     return done;
   };
   return (
-    <Action label={label} done={`${stack} is restored`} run={run}>
+    <Action label={label} done="The files and data are restored" run={run}>
       <Plan stack={stack} choice={choice} />
+      {isBusy && <Notice>Fetching the data, and then stopping the services to save their last writes…</Notice>}
     </Action>
   );
 }
@@ -107,7 +112,7 @@ const Point = ({
 }: Props & { point: StackPoint }) => (
   <li class="point">
     <div>
-      <time title={dateTime(at)}>{clockTime(at)}</time> {description}
+      <time title={dateTime(at)}>{clockTime(at)}</time> {withLocalTimes(description)}
       <small>
         {dataAt === null ? 'Without data' : `Data of ${dateTime(dataAt)}`}
         {isInTrash && ', in the trash'}
@@ -171,16 +176,33 @@ function InView({ children }: Children) {
   );
 }
 
-const Restored = ({ point, undo, ...props }: Props & GoBackResult) => (
-  <Notice tone="good">
-    <div class="point">
-      <p>
-        {props.stack} is back as it was at {dateTime(point.at)}.
-      </p>
-      {undo !== null && <GoBack label="Undo" choice={{ point: undo }} {...props} />}
-    </div>
-  </Notice>
-);
+const isReady = ({ state, slots }: TaskView): boolean =>
+  state === 'running' && slots.every(({ health }) => health === 'healthy' || health === 'none');
+
+/** The stack is back only once its services run and pass their health checks. */
+function Restored({ point, undo, ...props }: Props & GoBackResult) {
+  const tasks = useCluster().tasks.filter(({ stack }) => stack === props.stack);
+  const awaited = tasks.filter((task) => task.desired === 'running' && task.state !== 'finished' && !isReady(task));
+  const isBack = awaited.length === 0 && tasks.some(isReady);
+  return (
+    <Notice tone={isBack ? 'good' : 'warn'}>
+      <div class="point">
+        <p>
+          {isBack
+            ? `${props.stack} is back as it was at ${dateTime(point.at)}.`
+            : `${props.stack} has its files and data of ${dateTime(point.at)}, and is not up yet.`}
+        </p>
+        {undo !== null && <GoBack label="Undo" choice={{ point: undo }} {...props} />}
+      </div>
+      {awaited.map((task) => (
+        <p key={task.name}>
+          <Link to="tasks" name={task.name} />{' '}
+          {task.state === 'running' ? 'has not passed its health check' : <TaskState task={task} />}
+        </p>
+      ))}
+    </Notice>
+  );
+}
 
 export function StackHistory({ stack }: { stack: string }) {
   const query = useQuery<StackPoints>(v1`/stacks/${stack}/history`, { everyMs: REFRESH_MS });

@@ -164,10 +164,13 @@ describe.skipIf(lacks('soak', 'lab', 'program:chromium', REGISTRY_NEEDS))(
       await tab.page.getByLabel('As it was').fill(morning);
       await atTime('Go back').click();
       await tab.see('Its Compose files go back to revision 1');
+      await tab.see(/shop goes back to [\d-]+ \d\d:\d\d:\d\d (UTC|[+-])/);
       await checkView('history-plan');
       await expectShop('second', 'v2', 'evening');
       await tab.page.locator('dialog [type=submit]').click();
       await expectOnScreen(tab.button('Undo'));
+      await tab.see('shop is back as it was');
+      expect(await inside('db', 'cat /data/index.html')).toBe('morning\n');
       await expectShop('first', 'v1', 'morning');
       await checkView('history-undo');
       await tab.confirm(tab.button('Undo'), 'shop goes back to');

@@ -31,6 +31,15 @@ it('gives a time the definition of that time, also if the data has not changed f
   expect(at(now() + 1)).toBe('backup db:4 1');
 });
 
+it('lists a backup on its own day, although nothing has changed until a later deployment', () => {
+  const { up, backUp, rows, wait } = shop();
+  up(db(1));
+  backUp();
+  wait(86_400);
+  up(db(2));
+  expect(rows()).toEqual(['backup db:1 1', 'deployment db:1 1']);
+});
+
 it('never gives a time later data or a later definition, whatever has expired', () =>
   fc.assert(
     fc.property(fc.array(fc.constantFrom('backup', 'deploy', 'wait'), { maxLength: 60 }), (steps) => {
@@ -127,6 +136,14 @@ it('goes back with specs and data in one entry, and makes the state before a poi
   expect(present()).toEqual(['db:1', 1]);
   expect(state.taskNames.has('shop-web')).toBe(false);
   expect(rows()).toEqual(['deployment db:1 1', 'restore db:2,web:1 2']);
+});
+
+it('says so if the state before a restore may lack writes', () => {
+  const { state, must, goBack } = stoppedAtVersion2();
+  must(goBack({ lacksWrites: true }));
+  expect(historyOf(state, 'shop').find(({ isEvent, kind }) => isEvent && kind === 'restore')?.description).toBe(
+    'before going back to then, perhaps without the last writes',
+  );
 });
 
 it('changes nothing if the specs or the data are refused', () => {

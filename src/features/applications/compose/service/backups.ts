@@ -133,7 +133,7 @@ async function markPoint(api: ApiContext, name: string, taken: readonly BackupVi
   if (find() === undefined)
     await commitAndApply(api, `stack ${name}`, recordInstant.create(meta, { at: meta.at, backups, isManual: true }));
   const instant = find();
-  return instant && pointId(name, instant.index);
+  return instant && pointId(instant.index);
 }
 
 /** Without a common instant, each data set is still backed up, and all that run count as `changing`. */

@@ -46,7 +46,7 @@ function describeDrift(state: ClusterState, stack: string): string {
   const last = eventsOf(state, stack).at(-1);
   const what =
     last?.kind === 'restore'
-      ? `it was taken back to ${last.note}, and git's files would undo that`
+      ? `the stack was taken back to ${last.note}, and git's files would undo that`
       : `it was edited outside git (revision ${revisionOf(state, stack)}), and git's files would undo that edit`;
   return `${what}; to keep it, commit the files of task-org compose -p ${stack} checkout DIR`;
 }

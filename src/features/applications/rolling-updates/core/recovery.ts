@@ -59,7 +59,7 @@ function pointBefore(
 ): string | undefined {
   if (stack === undefined || holders.length === 0 || holders.some(({ spec }) => spec.stack !== stack)) return undefined;
   const event = eventsOf(state, stack).find((one) => one.at === at && one.data.length > 0);
-  return event && pointId(stack, event.index);
+  return event && pointId(event.index);
 }
 
 function advise(state: ClusterState, task: TaskRecord, { fallback }: Rollout): string {

@@ -49,7 +49,8 @@ function pointAt(stack: string, points: readonly FoundPoint[], atMs: number): Fo
     .sort((a, b) => a.validFrom - b.validFrom || Number(a.isListed) - Number(b.isListed));
   const last = earlier.at(-1);
   if (last === undefined) {
-    const oldest = points[0] ? `; the oldest is from ${formatTime(points[0].at)}` : '';
+    const first = points.find(({ isListed }) => isListed);
+    const oldest = first ? `; the oldest is from ${formatTime(first.at)}` : '';
     const hint = `task-org history ${stack} lists its points, and task-org restore --stack ${stack} --offsite the off-site snapshots`;
     throw notFound(stack, `stack ${stack} has no point from ${formatTime(atMs)} or earlier${oldest}`, hint);
   }
@@ -97,7 +98,7 @@ function pointOfBackups(state: ClusterState, stack: string, points: FoundPoint[]
   const same = own.find((one) => one.version.until === version.until && isSameData(one.data, data));
   return (
     same ?? {
-      id: pointId(stack, `${data.map(({ backup }) => backup.root)}`),
+      id: pointId(`${data.map(({ backup }) => backup.root)}`),
       at: dataTimeOf(data),
       kind: 'backup',
       description: 'chosen backups',

@@ -47,10 +47,12 @@ export const goBack = defineCommand({
     /** The point's time, for people. */
     note: Str(STACK_EVENT_LIMITS.noteLength),
     choices: BackupChoices,
+    /** A final backup of the present data is missing. */
+    lacksWrites: Type.Optional(Type.Literal(true)),
     /** Absent if only the data goes back. The `basis` of its transfer lists the tasks that give up a replicated volume. */
     deployment: Type.Optional(DeployBody),
   }),
-  apply: (change, { stack, basis, note, choices, deployment }) => {
+  apply: (change, { stack, basis, note, choices, lacksWrites, deployment }) => {
     const { state } = change;
     if (basis !== stackVersion(state, stack))
       return refused('stale', 'nothing was changed, because the stack was deployed meanwhile; run the command again');
@@ -60,7 +62,8 @@ export const goBack = defineCommand({
     const data = newestData(state, dataSetsOfSpecs(specs));
     const chosen = chooseBackups.apply(change, { choices });
     if (!chosen.ok) return chosen;
-    addStackEvent(change, stack, { kind: 'restore', note, revision: presentRevision(state, stack), specs, data });
+    const revision = presentRevision(state, stack);
+    addStackEvent(change, stack, { kind: 'restore', note, revision, specs, data, ...(lacksWrites && { lacksWrites }) });
     if (deployment === undefined || plan === undefined) return OK;
     const { transfer } = deployment;
     for (const { task } of transfer?.basis ?? []) discardVolume(change, dataSetOf(task, 0));

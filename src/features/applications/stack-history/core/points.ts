@@ -76,30 +76,31 @@ export function isMixed(state: ClusterState, data: readonly PointData[]): boolea
 
 const isWithin = ({ since, until }: Version, at: number): boolean => at > since && at <= until;
 
-function describeEvent({ kind, note }: StackEvent, before: Version, after: Version | undefined): string {
+function describeEvent({ kind, note, lacksWrites }: StackEvent, before: Version, after: Version | undefined): string {
   if (kind === 'deletion') return 'before it was taken down';
-  if (kind === 'restore') return `before going back to ${note}`;
+  if (kind === 'restore')
+    return `before going back to ${note}${lacksWrites ? ', perhaps without the last writes' : ''}`;
   const changes = before.specs && after?.specs ? describeChanges(before.specs, after.specs) : [];
   const what = { deployment: 'a deployment', commit: note, update: 'an update', rollback: 'a rollback' };
   return `before ${what[kind]}${changes.length > 0 ? `: ${shortList(changes, CHANGES_NAMED)}` : ''}`;
 }
 
-function eventPoint(state: ClusterState, stack: string, version: Version, next: Version | undefined): Point[] {
+function eventPoint(state: ClusterState, version: Version, next: Version | undefined): Point[] {
   const { event, specs = [] } = version;
   if (event === undefined || specs.length === 0) return [];
   const data = lookUp(state, event.data);
   if (data.length < event.data.length) return [];
-  // These stop the whole stack first.
-  const wasStopped = event.kind !== 'deployment';
+  // The other kinds stop the whole stack first.
+  const isOneInstant = event.kind !== 'deployment' && !event.lacksWrites;
   return [
     {
-      id: pointId(stack, event.index),
+      id: pointId(event.index),
       at: event.at,
       kind: event.kind === 'rollback' ? 'restore' : event.kind,
       description: describeEvent(event, version, next),
       version,
       data,
-      isMixed: !wasStopped && isMixed(state, data),
+      isMixed: !isOneInstant && isMixed(state, data),
       validFrom: Math.max(event.since ?? event.at, dataTimeOf(data)),
       isListed: true,
       isEvent: true,
@@ -118,7 +119,7 @@ function labelOfBackups(data: readonly PointData[], isManual: boolean): Label {
   return isManual ? { kind: 'manual', description: 'manual backup' } : ROUTINE;
 }
 
-function instantPoints(state: ClusterState, stack: string, version: Version): Point[] {
+function instantPoints(state: ClusterState, version: Version): Point[] {
   const { sets } = version;
   return commonInstants(sets.map((set) => state.dataSets.get(set)))
     .filter(({ at }) => isWithin(version, at))
@@ -128,7 +129,7 @@ function instantPoints(state: ClusterState, stack: string, version: Version): Po
         roots.map((root, i) => ({ set: sets[i] as DataSetId, root })),
       );
       const label = labelOfBackups(data, isManual === true && data.every(({ backup }) => backup.pinned));
-      return { ...label, id: pointId(stack, index), at, version, data, isMixed: false, validFrom: at, isListed: true };
+      return { ...label, id: pointId(index), at, version, data, isMixed: false, validFrom: at, isListed: true };
     });
 }
 
@@ -138,7 +139,7 @@ const labelOfBranch = (set: DataSetId, branch: BranchRecord): Label =>
     : { kind: 'failover', description: `with the writes that ${taskOf(set)} has left behind on another machine` };
 
 /** One point for each backup that is in none of `known`, with the other sets' backups of that time. */
-function backupPoints(state: ClusterState, stack: string, version: Version, known: readonly Point[]): Point[] {
+function backupPoints(state: ClusterState, version: Version, known: readonly Point[]): Point[] {
   return version.sets.flatMap((set) => {
     const record = state.dataSets.get(set);
     return snapshotsOf(record).flatMap((backup): Point | [] => {
@@ -153,16 +154,17 @@ function backupPoints(state: ClusterState, stack: string, version: Version, know
       if (data.length < version.sets.length && version.specs !== undefined) return [];
       const branch = record?.branches.find(({ root }) => root === backup.root);
       const label = branch ? labelOfBranch(set, branch) : labelOfBackups([{ set, backup }], backup.pinned === true);
-      const isCovered = inOthers.some(({ kind }) => kind === label.kind || label === ROUTINE || branch !== undefined);
+      const covers = (other: Point): boolean =>
+        label === ROUTINE ? other.at - at <= NEAR_INSTANT_MS : other.kind === label.kind || branch !== undefined;
       return {
         ...label,
-        id: pointId(stack, backup.root),
+        id: pointId(backup.root),
         at,
         version,
         data,
         isMixed: isMixed(state, data),
         validFrom: branch && !branch.isUndoPoint ? Number.POSITIVE_INFINITY : at,
-        isListed: !isCovered,
+        isListed: !inOthers.some(covers),
       };
     });
   });
@@ -176,7 +178,7 @@ function presentPoint(state: ClusterState, stack: string, version: Version): Poi
   return [
     {
       ...ROUTINE,
-      id: pointId(stack, `${version.since} ${data.map(({ backup }) => backup.root)}`),
+      id: pointId(`${version.since} ${data.map(({ backup }) => backup.root)}`),
       at,
       version,
       data,
@@ -189,7 +191,7 @@ function presentPoint(state: ClusterState, stack: string, version: Version): Poi
 }
 
 /** A failover has the first backups after it, or else the last before. Tasks that left one machine together share a point. */
-function failoverPoints(state: ClusterState, stack: string, version: Version, others: readonly Point[]): Point[] {
+function failoverPoints(state: ClusterState, version: Version, others: readonly Point[]): Point[] {
   const failovers = version.sets
     .flatMap((set) => state.dataSets.get(set)?.failovers?.map((failover) => ({ ...failover, set })) ?? [])
     .filter(({ at }) => isWithin(version, at))
@@ -211,7 +213,7 @@ function failoverPoints(state: ClusterState, stack: string, version: Version, ot
     const { data, isMixed } = source;
     const label: Label = { kind: 'failover', description: `after a failover${from}: ${lost}` };
     const validFrom = Number.POSITIVE_INFINITY;
-    return { ...label, id: pointId(stack, first.index), at, version, data, isMixed, validFrom, isListed: true };
+    return { ...label, id: pointId(first.index), at, version, data, isMixed, validFrom, isListed: true };
   });
 }
 
@@ -220,9 +222,11 @@ function isRedundant(point: Point, others: readonly Point[]): boolean {
   if (point.kind !== 'backup') return false;
   return others.some((other) => {
     if (other === point || !other.isListed) return false;
-    if (isSameData(other.data, point.data)) return other.kind !== 'backup' || other.at > point.at;
+    const isNear = Math.abs(other.at - point.at) <= NEAR_INSTANT_MS;
+    // Somebody who looks for yesterday's row must find it, although nothing has changed until today's deployment.
+    if (isSameData(other.data, point.data)) return other.at < point.at || (other.kind !== 'backup' && isNear);
     if (!point.isMixed) return false;
-    if (!other.isMixed) return Math.abs(other.at - point.at) <= NEAR_INSTANT_MS;
+    if (!other.isMixed) return isNear;
     return other.at > point.at && other.at - point.at < MIXED_ROW_MS;
   });
 }
@@ -231,13 +235,13 @@ function isRedundant(point: Point, others: readonly Point[]): boolean {
 export function pointsOf(state: ClusterState, stack: string): Point[] {
   const versions = versionsOf(state, stack);
   return versions.flatMap((version, i) => {
-    const common = [...instantPoints(state, stack, version), ...eventPoint(state, stack, version, versions[i + 1])];
+    const common = [...instantPoints(state, version), ...eventPoint(state, version, versions[i + 1])];
     const saved = [
       ...(i === versions.length - 1 ? presentPoint(state, stack, version) : []),
-      ...backupPoints(state, stack, version, common),
+      ...backupPoints(state, version, common),
       ...common,
     ];
-    const all = [...saved, ...failoverPoints(state, stack, version, saved)];
+    const all = [...saved, ...failoverPoints(state, version, saved)];
     return all
       .map((point) => (isRedundant(point, all) ? { ...point, isListed: false } : point))
       .sort((a, b) => a.at - b.at);

@@ -84,8 +84,14 @@ function commandsOf(ctx: GoBackContext, stack: string, point: FoundPoint, then: 
   const basis = stackVersion(state(), stack);
   const wasStopped = isStoppedByOwner(state(), stack);
   const choices = then.data.map(({ set, backup }) => ({ set, root: backup.root }));
-  const body = { stack, basis, note: formatTime(point.at), choices };
-  return (id = ''): Command[] => {
+  return (id = '', unsaved: readonly string[] = []): Command[] => {
+    const body = {
+      stack,
+      basis,
+      note: formatTime(point.at),
+      choices,
+      ...(unsaved.length > 0 && { lacksWrites: true as const }),
+    };
     const meta = metaOf(api);
     const hasHistory = clusterSupports(state(), STACK_EVENTS_VERSION) && revisionsOf(state(), stack).length > 0;
     if (plan === undefined) return [hasHistory ? goBack.create(meta, body) : chooseBackups.create(meta, { choices })];
