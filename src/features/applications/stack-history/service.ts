@@ -1,3 +1,4 @@
+import { renamedStacks } from '#core/state/renamed-stacks.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { currentPins, pinnedReference } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -49,6 +50,11 @@ async function listPoints({ driver }: ApiContext, stack: string): Promise<StackP
   const state = driver.peer.state();
   expectNoCopy(state, stack);
   const points = historyOf(state, stack);
+  const renamed = points.length > 0 || state.taskNames.has(stack) ? undefined : renamedStacks.get(state, stack);
+  if (renamed !== undefined)
+    throw new TaskOrgError('refused', `the stack ${stack} is now called ${renamed.to}`, {
+      hint: `task-org history ${renamed.to} lists its points`,
+    });
   if (points.length + stackTasks(state, stack).length + presentRevision(state, stack) === 0)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls lists the stacks' });
   const listed = points.filter(({ isListed }) => isListed);

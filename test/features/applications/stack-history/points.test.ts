@@ -3,6 +3,8 @@ import { expect, it } from 'vitest';
 import { eventsOf, STACK_EVENT_LIMITS, stackEventSpecs } from '#core/state/stack-events.ts';
 import { choosePoint, historyOf } from '#features/applications/stack-history/core/choose.ts';
 import { stackVersion } from '#features/applications/stack-updates/core.ts';
+import { wallMs } from '#model/ids.ts';
+import { commit, taken } from '#test/core/state/fixtures.ts';
 import { DB, shop } from './shop.ts';
 
 const db = (version: number) => ({ db: { ...DB, image: `db:${version}` } });
@@ -144,6 +146,16 @@ it('says so if the state before a restore may lack writes', () => {
   expect(historyOf(state, 'shop').find(({ isEvent, kind }) => isEvent && kind === 'restore')?.description).toBe(
     'before going back to then, perhaps without the last writes',
   );
+});
+
+it('gives writes that are saved after a restore to its undo point, and not to the restored definition', () => {
+  const { state, must, goBack, rows, task, now } = stoppedAtVersion2();
+  const { g } = task('db').slots[0]?.generation ?? expect.unreachable();
+  must(goBack({ lacksWrites: true }));
+  const late = taken(3, g, 3, { at: wallMs(now() + 500), sizeBytes: 3 });
+  must({ ...commit('shop-db', 0, late), taskId: task('db').id });
+  expect(state.dataSets.get('shop-db.0' as never)?.branches.at(-1)).toMatchObject({ sizeBytes: 3, isUndoPoint: true });
+  expect(rows()).toEqual(['deployment db:1 1', 'restore db:2,web:1 3']);
 });
 
 it('changes nothing if the specs or the data are refused', () => {

@@ -11,7 +11,9 @@ import {
   partsOfDataSet,
   snapshotsOf,
 } from '#model/backups.ts';
+import { formatTime } from '#model/dates.ts';
 import { type FailoverRecord, mayHaveLostWrites } from '#model/failovers.ts';
+import { sameBase } from '#model/generation.ts';
 import { NEAR_INSTANT_MS } from '#model/instants.ts';
 import { isActive } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
@@ -85,11 +87,22 @@ function describeEvent({ kind, note, lacksWrites }: StackEvent, before: Version,
   return `before ${what[kind]}${changes.length > 0 ? `: ${shortList(changes, CHANGES_NAMED)}` : ''}`;
 }
 
+/** Writes that a restore could not back up become an undo point later, once a machine that has them can. */
+function withLateWrites(state: ClusterState, event: StackEvent, { set, backup }: PointData): PointData {
+  const late = state.dataSets
+    .get(set)
+    ?.branches.findLast(
+      (one) => one.isUndoPoint && completedAt(one) > event.at && sameBase(one.generation, backup.generation),
+    );
+  return { set, backup: late ?? backup };
+}
+
 function eventPoint(state: ClusterState, version: Version, next: Version | undefined): Point[] {
   const { event, specs = [] } = version;
   if (event === undefined || specs.length === 0) return [];
-  const data = lookUp(state, event.data);
-  if (data.length < event.data.length) return [];
+  const recorded = lookUp(state, event.data);
+  if (recorded.length < event.data.length) return [];
+  const data = event.lacksWrites ? recorded.map((one) => withLateWrites(state, event, one)) : recorded;
   // The other kinds stop the whole stack first.
   const isOneInstant = event.kind !== 'deployment' && !event.lacksWrites;
   return [
@@ -101,7 +114,7 @@ function eventPoint(state: ClusterState, version: Version, next: Version | undef
       version,
       data,
       isMixed: !isOneInstant && isMixed(state, data),
-      validFrom: Math.max(event.since ?? event.at, dataTimeOf(data)),
+      validFrom: Math.max(event.since ?? event.at, dataTimeOf(recorded)),
       isListed: true,
       isEvent: true,
     },
@@ -129,7 +142,19 @@ function instantPoints(state: ClusterState, version: Version): Point[] {
         roots.map((root, i) => ({ set: sets[i] as DataSetId, root })),
       );
       const label = labelOfBackups(data, isManual === true && data.every(({ backup }) => backup.pinned));
-      return { ...label, id: pointId(index), at, version, data, isMixed: false, validFrom: at, isListed: true };
+      const isOlder = label === ROUTINE && dataTimeOf(data) < version.since;
+      const description = isOlder ? `with the data of ${formatTime(dataTimeOf(data))}` : label.description;
+      return {
+        ...label,
+        description,
+        id: pointId(index),
+        at,
+        version,
+        data,
+        isMixed: false,
+        validFrom: at,
+        isListed: true,
+      };
     });
 }
 
@@ -154,6 +179,7 @@ function backupPoints(state: ClusterState, version: Version, known: readonly Poi
       if (data.length < version.sets.length && version.specs !== undefined) return [];
       const branch = record?.branches.find(({ root }) => root === backup.root);
       const label = branch ? labelOfBranch(set, branch) : labelOfBackups([{ set, backup }], backup.pinned === true);
+      const isOfEvent = branch !== undefined && version.event?.data.some(({ root }) => root === backup.root);
       const covers = (other: Point): boolean =>
         label === ROUTINE ? other.at - at <= NEAR_INSTANT_MS : other.kind === label.kind || branch !== undefined;
       return {
@@ -164,7 +190,7 @@ function backupPoints(state: ClusterState, version: Version, known: readonly Poi
         data,
         isMixed: isMixed(state, data),
         validFrom: branch && !branch.isUndoPoint ? Number.POSITIVE_INFINITY : at,
-        isListed: !inOthers.some(covers),
+        isListed: !(isOfEvent && known.some(({ isEvent }) => isEvent)) && !inOthers.some(covers),
       };
     });
   });
@@ -234,11 +260,17 @@ function isRedundant(point: Point, others: readonly Point[]): boolean {
 /** Oldest first. Those that are not listed can still be chosen, by their time or their id. */
 export function pointsOf(state: ClusterState, stack: string): Point[] {
   const versions = versionsOf(state, stack);
+  const events = versions.map((version, i) => eventPoint(state, version, versions[i + 1]));
+  const late = events
+    .flat()
+    .flatMap(({ at, data, version }) =>
+      data.filter(({ backup }) => version.event?.lacksWrites && completedAt(backup) > at).map(({ backup }) => backup),
+    );
   return versions.flatMap((version, i) => {
-    const common = [...instantPoints(state, version), ...eventPoint(state, version, versions[i + 1])];
+    const common = [...instantPoints(state, version), ...(events[i] ?? [])];
     const saved = [
       ...(i === versions.length - 1 ? presentPoint(state, stack, version) : []),
-      ...backupPoints(state, version, common),
+      ...backupPoints(state, version, common).filter(({ data }) => !data.some(({ backup }) => late.includes(backup))),
       ...common,
     ];
     const all = [...saved, ...failoverPoints(state, version, saved)];
