@@ -194,11 +194,6 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'manage images on all machines',
       async () => (await import('#features/applications/images/cli.ts')).imageCommands,
     ],
-    [
-      'outdated',
-      'check the registries for newer images, without pulling',
-      async () => (await import('#features/applications/images/cli.ts')).outdatedCommand,
-    ],
   ],
   Cluster: [
     [
@@ -263,6 +258,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'what-if',
       'show what the loss of a machine would cost',
       async () => (await import('./commands/node/what-if.ts')).whatIfCommand,
+    ],
+    [
+      'outdated',
+      'check the registries for newer images, without pulling',
+      async () => (await import('#features/applications/images/cli.ts')).outdatedCommand,
     ],
     [
       'config',

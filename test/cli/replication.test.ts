@@ -21,6 +21,7 @@ async function list(args: string[], options?: Parameters<typeof replicatedCluste
   const answers: Record<string, unknown> = {
     '/v1/tasks?all=false': { items: [taskView()] },
     '/v1/volumes': { items: allSlotData(peer).map((slot) => viewVolume(peer, new Map(), views, slot)) },
+    '/v1/named-volumes': { items: [{ name: 'd', ref: 'db.0', set: 'db.0', path: '', mounts: [], dangling: false }] },
     '/v1/nodes/n1/what-if': viewWhatIf(peer, new Map(), 'n1', whatIf(view, N1)),
   };
   vi.spyOn(ApiClient.prototype, 'get').mockImplementation(async (path) => answers[path]);

@@ -180,5 +180,38 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
       await untilDeployed();
       await expect.poll(async () => (await home.cli('status')).stdout, WAIT).toContain('No problem found');
     });
+
+    it("keeps the last order if the database's machine fails while the stack goes back", async () => {
+      const { fleet } = home.cluster;
+      const target = points.findLast(({ kind }) => kind === 'commit') as StackPoint;
+      const { slots } = await fleet.request<{ slots: { node: string }[] }>('GET', '/v1/tasks/shop-db');
+      const lost = Number(slots[0]?.node.at(-1));
+      const client = fleet.client(home.hosts.find((host) => host !== lost) as number);
+      await order();
+      const before = await stateOf('shop');
+      const restore = client
+        .request<{ undo: string }>('POST', '/v1/stacks/shop/history/restore', { point: target.id })
+        .catch((error: Error) => error);
+      await expect
+        .poll(() => client.request('GET', '/v1/tasks/shop-db'), { ...WAIT, interval: 20 })
+        .toMatchObject({ desired: 'stopped' });
+      await home.powerOff(lost);
+      const outcome = await restore;
+      report(outcome instanceof Error ? outcome.message : 'the final backup came first');
+      if (!(outcome instanceof Error)) await goBack(outcome.undo);
+      expect(await vi.waitFor(() => stateOf('shop'), WAIT)).toEqual(before);
+      await home.powerOn(lost);
+    });
+
+    it('keeps its points in a rename', async () => {
+      const target = points.findLast(({ kind }) => kind === 'commit') as StackPoint;
+      await expect.poll(async () => (await home.cli('status')).stdout, WAIT).toContain('No problem found');
+      const before = await stateOf('shop');
+      await home.must('compose rename shop store --yes');
+      expect(await vi.waitFor(() => stateOf('store'), WAIT)).toEqual(before);
+      expect((await home.cli(`restore shop --at ${target.id} --yes`)).stderr).toContain('is now called store');
+      await home.must(`restore store --at ${target.id} --yes`);
+      expectAsTold(target, await stateOf('store'));
+    });
   },
 );

@@ -51,7 +51,7 @@ it('the short list of a stack has the oldest and the newest backup, the manual o
     { kind: 'branch', reason: 'restore' },
     {},
     {},
-    { pinned: true },
+    { pinned: true, keptFor: 'manual' },
     {},
     { newest: true },
   ];
