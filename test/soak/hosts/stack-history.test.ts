@@ -95,7 +95,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
     }
 
     beforeAll(async () => {
-      home = new GitHome('tohist', '10.173.40.0/24', 3);
+      home = new GitHome('topast', '10.173.40.0/24', 3);
       home.cluster.fleet.hasDefaults = true;
       await home.up();
       images = shopVersions(home.registry);
@@ -190,7 +190,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
       await order();
       const before = await stateOf('shop');
       const restore = client
-        .request<{ undo: string }>('POST', '/v1/stacks/shop/history/restore', { point: target.id })
+        .request<{ undo: string }>('POST', '/v1/stacks/shop/history/restore', { point: target.id }, 120_000)
         .catch((error: Error) => error);
       await expect
         .poll(() => client.request('GET', '/v1/tasks/shop-db'), { ...WAIT, interval: 20 })
@@ -198,7 +198,8 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
       await home.powerOff(lost);
       const outcome = await restore;
       report(outcome instanceof Error ? outcome.message : 'the final backup came first');
-      if (!(outcome instanceof Error)) await goBack(outcome.undo);
+      if (outcome instanceof Error) expect(outcome.message).toContain('nothing was changed');
+      else await goBack(outcome.undo);
       expect(await vi.waitFor(() => stateOf('shop'), WAIT)).toEqual(before);
       await home.powerOn(lost);
     });
@@ -207,7 +208,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
       const target = points.findLast(({ kind }) => kind === 'commit') as StackPoint;
       await expect.poll(async () => (await home.cli('status')).stdout, WAIT).toContain('No problem found');
       const before = await stateOf('shop');
-      await home.must('compose rename shop store --yes');
+      await home.must('compose -p shop rename store --yes');
       expect(await vi.waitFor(() => stateOf('store'), WAIT)).toEqual(before);
       expect((await home.cli(`restore shop --at ${target.id} --yes`)).stderr).toContain('is now called store');
       await home.must(`restore store --at ${target.id} --yes`);
