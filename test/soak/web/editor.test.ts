@@ -155,7 +155,8 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await see('Its Compose files go back to revision 1');
     await checkView('go-back');
     await page.locator('dialog [type=submit]').click();
-    await see('shop is back as it was');
+    // No service can start without an engine.
+    await see(/shop has its files and data of .*, and is not up yet/);
     expect(await stored()).toMatchObject({ revision: 3, files: [{ text: FILE }, {}] });
     expect(await specOf('shop-web')).toEqual(first);
     await follow('Back to shop');

@@ -451,12 +451,13 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
       'deploy/job': 'needs the role operator',
       'jobs/render': /^page\.html$/,
       'stacks/shop': 'postgres:18',
+      'stacks/shop/history': 'History of shop',
     };
     for (const [view, text] of Object.entries(views)) {
       await go(view);
       await see(text);
       expect(
-        await page.locator('main :is(button, .button, [href$=edit]):not(.toast *)').allTextContents(),
+        await page.locator('main :is(button, .button, [href$=edit]):not(.toast *, [href$=history])').allTextContents(),
         view,
       ).toEqual([]);
     }
