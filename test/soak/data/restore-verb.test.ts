@@ -190,19 +190,17 @@ test('a damaged file is counted in a plan, and named by the path that the task s
   expect(describeTree(join(data, 'album'))).toEqual(before);
 });
 
-test('a restore warns that a stopped dependency keeps its task down, and then names the command that starts it', async () => {
+test('a restore starts a task again although its dependency is stopped, as a restart does', async () => {
   await cluster.fleet.submit(sleeper('store', ON_NODE1));
   await cluster.fleet.submit(
     sleeper('front', { ...ON_NODE1, volumes: ['data:/data'], dependsOn: [{ task: 'store' }] }),
   );
   await cluster.untilRunning(2, 'front');
   const restore = `restore front --backup ${await backUp('front')}`;
-  expect(await ok(`${restore} --dry-run`)).not.toContain('cannot start');
   await ok('stop store');
-  const { code, stderr } = await run(`${restore} -y`);
-  expect(stderr).toMatch(/warning: front cannot start again while store is stopped.*Hint: task-org start store\n$/s);
-  expect(code).toBe(1);
-  await ok('start store');
+  const output = await ok(`${restore} -y`);
+  expect(output).toContain('front runs on the restored data');
+  expect(output).not.toContain('warning');
   await cluster.untilRunning(2, 'front');
 });
 

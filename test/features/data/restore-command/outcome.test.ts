@@ -1,7 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { untilHealthy, untilRunning } from '#features/data/restore-command/cli/outcome.ts';
-import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 
 it.each([
   [['starting', 'unhealthy', 'healthy'], 'healthy'],
@@ -24,7 +23,7 @@ it('a task that has finished is not said to run', async () => {
   expect(stderr.mock.calls.join('')).toBe('job is restored, but has finished and does not run.\n');
 });
 
-it('a stopped task is named in the plan of a stack, and ends the wait of a task that needs it through another', async () => {
+it('a stopped task ends the wait of a task that needs it through another', async () => {
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   onTestFinished(() => stderr.mockRestore());
   const waiting = (name: string, task: string, isBlocked: boolean) => ({
@@ -38,10 +37,6 @@ it('a stopped task is named in the plan of a stack, and ends the wait of a task 
   const items = [waiting('web', 'app', false), waiting('app', 'db', true), ...stopped];
   const get = async (path: string) => items.find(({ name }) => path === `/v1/tasks/${name}`) ?? { items };
   const client = { get } as unknown as ApiClient;
-  await warnOfStoppedDependencies(client, [{ set: 'db.0' }]);
-  expect(stderr).not.toHaveBeenCalled();
-  await warnOfStoppedDependencies(client, [{ set: 'db.0' }], 'album');
-  expect(stderr.mock.calls.join('')).toMatch(/^warning: app cannot start again while db is stopped.*\n$/);
   await expect(untilRunning(client, { kind: 'stack', name: 'album' })).rejects.toMatchObject({
     message: 'the data is restored, but web cannot start while db is stopped',
     hint: 'task-org start db',

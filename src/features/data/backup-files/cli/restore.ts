@@ -9,7 +9,7 @@ import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings, shortId, time } from '#terminal/output.ts';
 import { awaitData } from '#terminal/replaced-data.ts';
-import { untilRestarted, warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
+import { untilRestarted } from '#terminal/stopped-dependencies.ts';
 import { withRestoreProgress } from '../progress.ts';
 import type { RestorePlan, RestoreRequest, Snapshots, Version, Versions } from '../schemas.ts';
 import {
@@ -79,7 +79,6 @@ async function show(place: Place, plan: RestorePlan, { backup }: Request, last?:
     print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
   note(escapeLine(describePlan(plan)));
   printWarnings([...plan.warnings, ...(last?.omissions ?? [])]);
-  if (changesAnything(plan) && plan.restarts.length > 0) await warnOfStoppedDependencies(place.client, [plan]);
 }
 
 /** Asks, restores, and returns once the tasks run on the data. */

@@ -18,7 +18,6 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
 import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
-import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { Source } from '#features/data/export/client.ts';
 import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
@@ -104,7 +103,6 @@ export async function restorePath(
   const setsAside = changes === undefined || changes > (plan?.differing?.count ?? 0);
   note(`Everything else stays${setsAside ? `; the current data is kept as ${UNDO_POINT_TEXT}` : ''}.`);
   note('Tasks that use the data are stopped for this, and started again.');
-  await warnOfStoppedDependencies(client, [{ set }]);
   if (cost) note(escapeLine(describeCost([cost])));
   printWarnings(
     plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],

@@ -6,7 +6,6 @@ import { confirm } from '#terminal/confirm.ts';
 import { bytes, note, print, printWarnings } from '#terminal/output.ts';
 import { type ProgressReporter, showProgress } from '#terminal/progress.ts';
 import { awaitData, costsOf, noteUnread, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
-import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { verifyPresent } from '#terminal/verify-option.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '#features/data/export/client.ts';
@@ -119,7 +118,6 @@ async function showPlan(client: ApiClient, source: Source, request: TasksRequest
     note(
       `After the download, the running tasks${stack ? ` of ${stack}` : ''} are stopped for this, and started again.`,
     );
-    await warnOfStoppedDependencies(client, sets, stack);
     const present = sets.filter(({ set }) => !plan.missing.includes(partsOfDataSet(set).taskName));
     if (verify) await verifyPresent(client, present);
     else noteUnread(await costsOf(client, present));

@@ -5,7 +5,6 @@ import { escapeLine } from '#model/terminal-text.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { awaitData, noteCost, stateBefore } from '#terminal/replaced-data.ts';
-import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { untilRunning } from './outcome.ts';
 import type { Flags } from './request.ts';
 
@@ -22,7 +21,6 @@ export async function restoreToPoint(client: ApiClient, stack: string, flags: Fl
   const { id, backups, isInTrash } = plan.point;
   for (const line of plan.changes) note(escapeLine(line));
   printWarnings(plan.warnings);
-  await warnOfStoppedDependencies(client, backups, stack);
   if (!isInTrash) await noteCost(client, backups, flags.verify);
   if (flags.dryRun) return;
   await confirm('Go on?', flags.yes);

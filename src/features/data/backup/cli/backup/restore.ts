@@ -8,7 +8,6 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings, shortId } from '#terminal/output.ts';
 import { readPointInTime } from '#terminal/point-in-time.ts';
 import { awaitData, noteCost, type RestoreOptions, stateBefore } from '#terminal/replaced-data.ts';
-import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
 import { restoreStack } from './stack.ts';
@@ -44,7 +43,6 @@ export async function restoreFrom(
     : `the current data is kept as ${UNDO_POINT_TEXT}`;
   note(`Later writes are not in it; ${kept}.`);
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
-  await warnOfStoppedDependencies(client, [chosen]);
   await noteCost(client, [chosen], verify);
   if (dryRun) return;
   await confirm('Go on?', yes);

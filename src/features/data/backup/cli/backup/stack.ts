@@ -5,7 +5,6 @@ import { confirm } from '#terminal/confirm.ts';
 import type { NodeView } from '#services/api/schemas.ts';
 import { bytes, type Listing, note, print, shortId } from '#terminal/output.ts';
 import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
-import { warnOfStoppedDependencies } from '#terminal/stopped-dependencies.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
 import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { describeMoments, instantAt } from './instants.ts';
@@ -108,7 +107,6 @@ export async function restoreStack(
   for (const warning of warnings) note(`warning: ${warning}`);
   note(`Later writes are not in them; the current data is kept as ${UNDO_POINT_TEXT}.`);
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
-  await warnOfStoppedDependencies(client, chosen, stack);
   await noteCost(client, chosen, verify);
   if (dryRun) return;
   await confirm('Go on?', yes);
