@@ -88,26 +88,3 @@ export async function saveLastWrites(
     hint: `no data was changed; try again once that machine is back, or ${ifLost}`,
   });
 }
-
-/**
- * Call this before a stop, and what it returns after `saveLastWrites`. That throws refused if a replicated volume's machine has failed in
- * between. The other copy has the last writes, and a backup gets them once the task has started there.
- */
-export function watchPrimaries({ driver: { peer } }: ApiContext, sets: readonly DataSetId[]): () => void {
-  const isAlive = (node: NodeId): boolean => node === peer.self || peer.members().get(node)?.status === 'alive';
-  const watched = sets.filter((set) => {
-    const volume = activeVolume(peer.state(), set);
-    return volume !== undefined && isAlive(volume.primary);
-  });
-  return () => {
-    for (const set of watched.filter((one) => hasUnsavedWrites(peer.state(), one))) {
-      const volume = activeVolume(peer.state(), set);
-      if (volume === undefined || isAlive(volume.primary) || !volume.inSync.some(isAlive)) continue;
-      throw new TaskOrgError(
-        'refused',
-        `nothing was changed, because ${nodeName(peer, volume.primary)} failed before the last writes of ${set} were backed up`,
-        { hint: 'the task starts with them on another machine; then run the command again' },
-      );
-    }
-  };
-}

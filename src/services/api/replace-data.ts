@@ -19,11 +19,12 @@ import { isActive, type TaskRecord } from '#model/records.ts';
 import type { RestoreTarget } from '#model/restore-needs.ts';
 import { whySharedVolumesAreBusy } from '#model/shared-volumes.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, retrying, settleAll } from './context.ts';
-import { saveLastWrites, watchPrimaries } from './last-writes.ts';
+import { saveLastWrites } from './last-writes.ts';
 import { compareIfCheap } from './present-data.ts';
 import { prepareRestore } from './restore-plan.ts';
 import type { ReplacedData } from './schemas-data.ts';
 import { untilGone } from './stop-task.ts';
+import { watchPrimaries } from './watch-primaries.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { expectNoConflict } from './operations.ts';
 
