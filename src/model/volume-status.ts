@@ -37,3 +37,26 @@ export const VolumeStatus = Closed({
   differingPieces: Whole(),
 });
 export type VolumeStatus = Static<typeof VolumeStatus>;
+
+const Amount = Type.Number({ minimum: 0 });
+const Sums = Closed({ count: Whole(), ms: Amount, bytes: Amount });
+
+/** What the primary has timed in the last `windowMs`. */
+export const VolumeTimes = Closed({
+  windowMs: Amount,
+  /** The task's flushes that had to wait, and their total time. */
+  waits: Sums,
+  /** How long a write or a flush has been waiting now; 0 if none has for a second. */
+  stalledMs: Whole(),
+  /** The primary's own copy is one of them. */
+  copies: Type.Array(
+    Closed({
+      node: NodeIdSchema,
+      /** From sending each flush to its answer. */
+      roundTrips: Sums,
+      resync: Type.Optional(Closed({ doneBytes: Whole(), totalBytes: Whole(), sentBytes: Amount })),
+    }),
+    { maxItems: 17 },
+  ),
+});
+export type VolumeTimes = Static<typeof VolumeTimes>;

@@ -2,6 +2,7 @@ import { backoffMs } from '#model/backoff.ts';
 import type { NodeId } from '#model/ids.ts';
 import { EMPTY_HEADER } from './copy.ts';
 import type { Link, PrimaryState, Step } from './primary-state.ts';
+import { addRecent, createRecent } from './recent.ts';
 
 // A primary's connections: their flow control, their timeouts and their retries.
 
@@ -23,6 +24,8 @@ export const createLink = (node: NodeId, phase: Link['phase'], now: number): Lin
   error: '',
   acked: 0,
   flushes: [],
+  roundTrips: createRecent(),
+  resynced: createRecent(),
   unflushedBytes: 0,
   bytesSinceFlush: 0,
   blockingSince: undefined,
@@ -44,9 +47,9 @@ export const getsWrites = ({ phase }: Link): boolean => phase === 'resyncing' ||
 /** Half of the window is left to the application's writes. */
 export const hasRoom = ({ config }: PrimaryState, link: Link): boolean => link.unflushedBytes < config.windowBytes / 2;
 
-export function sendFlush({ state, effects }: Step, link: Link): void {
+export function sendFlush({ state, now, effects }: Step, link: Link): void {
   const isComplete = link.phase === 'streaming';
-  link.flushes.push({ seq: isComplete ? state.seq : 0, bytes: link.bytesSinceFlush });
+  link.flushes.push({ seq: isComplete ? state.seq : 0, bytes: link.bytesSinceFlush, sentAt: now });
   link.bytesSinceFlush = 0;
   const { period, checkpoint, confirmed } = isComplete ? state : EMPTY_HEADER;
   const bookmark = isComplete ? undefined : link.resync?.bookmark;
@@ -66,10 +69,12 @@ export function sendPiece(step: Step, link: Link, piece: number, purpose: 'resyn
   effects.push({ type: 'send-piece', node: link.node, piece, period: purpose === 'resync' ? 0 : state.writePeriod });
   countSent(step, link, state.config.pieceBytes);
   if (purpose === 'repair') sendFlush(step, link);
+  else addRecent(link.resynced, step.now, 0, state.config.pieceBytes);
 }
 
-export function onFlushed({ state }: Step, link: Link, count: number): void {
-  for (const { seq, bytes } of link.flushes.splice(0, count)) {
+export function onFlushed({ state, now }: Step, link: Link, count: number): void {
+  for (const { seq, bytes, sentAt } of link.flushes.splice(0, count)) {
+    if (seq > 0) addRecent(link.roundTrips, now, now - sentAt, bytes);
     link.acked = Math.max(link.acked, seq);
     link.unflushedBytes -= bytes;
   }
@@ -81,6 +86,9 @@ export function onDisconnected({ state, now }: Step, link: Link, error: string):
   if (link.phase === 'streaming') {
     if (now - link.since >= STABLE_MS) link.failures = 0;
     link.since = now;
+    // The application may have waited for it all that time.
+    const [unanswered] = link.flushes;
+    if (unanswered) addRecent(link.roundTrips, now, now - unanswered.sentAt, unanswered.bytes);
   }
   const otherMs = link.phase === 'streaming' ? LONGEST_FLAPPING_RETRY_MS : LONGEST_RETRY_MS;
   const longestMs = isMember(state, link.node) ? LONGEST_MEMBER_RETRY_MS : otherMs;

@@ -9,6 +9,7 @@ import {
   type ToCopy,
   type Write,
 } from './messages.ts';
+import type { RecentSums } from './recent.ts';
 
 export interface PrimaryConfig extends Geometry {
   /** A copy that holds up the application for this long without progress is dropped. */
@@ -110,7 +111,10 @@ export interface Link {
   /** The highest flush that it has acknowledged on this connection. */
   acked: number;
   /** Unanswered flushes, oldest first. `seq` is 0 for those that only open the window. */
-  flushes: { readonly seq: number; readonly bytes: number }[];
+  flushes: { readonly seq: number; readonly bytes: number; readonly sentAt: number }[];
+  /** For `why`: the round trips of its flushes while it streams, and the pieces that a resync has sent it. */
+  readonly roundTrips: RecentSums;
+  readonly resynced: RecentSums;
   unflushedBytes: number;
   bytesSinceFlush: number;
   /** Since when the application has waited for it without progress. */
@@ -192,6 +196,8 @@ export interface PrimaryState {
   /** The writes since the application's latest flush, and how many of its flushes in a row have each followed exactly one write. */
   readonly pattern: { writes: number; repeats: number };
   readonly waiters: Waiter[];
+  /** For `why`: how long the application's flushes have waited. */
+  readonly waits: RecentSums;
   /** The one write in progress. `period` is set once its own copy has been given it. A survivor's piece has no `request`. */
   write: { readonly request?: number; readonly write: Write; readonly since: number; period?: Period } | undefined;
   readonly counts: Record<'writtenBytes' | 'flushes' | 'resyncedBytes' | 'comparedBytes' | 'repairedPieces', number>;

@@ -16,6 +16,7 @@ import {
 import { downAt, proposeChanges, MACHINE_AWAY } from './members.ts';
 import { type CopyReport, firstPeriodOf, PERIODS_PER_TERM } from './messages.ts';
 import type { CopyPlan, Link, PrimaryEffect, PrimaryEvent, PrimaryState, Step } from './primary-state.ts';
+import { addRecent, createRecent } from './recent.ts';
 import { advanceRecovery, advanceRepairs, onChecked, onFetched } from './repair.ts';
 import { adoptNextPiece, advanceScan, noteWrite, onCompared, onGreeted, startScrub } from './scan.ts';
 
@@ -66,6 +67,7 @@ export function createPrimary({ self, own, hasCrashed, damaged, ...given }: Prim
     isDirty: true,
     pattern: { writes: 0, repeats: 0 },
     waiters: [],
+    waits: createRecent(),
     write: undefined,
     counts: { writtenBytes: 0, flushes: 0, resyncedBytes: 0, comparedBytes: 0, repairedPieces: 0 },
   };
@@ -289,7 +291,7 @@ function isComplete(state: PrimaryState, seq: number): boolean {
 }
 
 function completeFlushes(step: Step): void {
-  const { state, effects } = step;
+  const { state, now, effects } = step;
   const { waiters } = state;
   for (let first = waiters[0]; first !== undefined && isComplete(state, first.seq); first = waiters[0]) {
     waiters.shift();
@@ -301,7 +303,10 @@ function completeFlushes(step: Step): void {
       // The next flush tells the copies.
       flushAll(step);
       waiters.push({ ...first, seq: state.seq, isCheckpoint: false });
-    } else if (first.request !== undefined) effects.push({ type: 'answer', request: first.request });
+    } else if (first.request !== undefined) {
+      if (state.isOpen && now > first.since) addRecent(state.waits, now, now - first.since, 0);
+      effects.push({ type: 'answer', request: first.request });
+    }
   }
 }
 

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { Reached } from '#core/backup/reading-budget.ts';
 import type { DataSetId } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
-import type { VolumeStatus } from '#model/volume-status.ts';
+import type { VolumeStatus, VolumeTimes } from '#model/volume-status.ts';
 import type { Route, TakeConnection } from '#ports/fast-route.ts';
 import type { Period, Range } from '../core/messages.ts';
 import type { CopyPlan, PrimaryState, Proposal } from '../core/primary-state.ts';
@@ -121,6 +121,7 @@ export interface ServerCalls {
   setAside(request: { readonly mountId: string }): Promise<boolean>;
   /** Resolves when everything written to the file system so far is on every member. */
   flush(request: { readonly set: DataSetId }): Promise<void>;
+  times(request: { readonly set: DataSetId }): Promise<VolumeTimes>;
   /** As in `MountedVolumes`. */
   writtenSince(request: { readonly set: DataSetId; readonly since: Period | undefined }): Promise<Writes>;
   /** Compares every copy that is in sync, and resolves when that is done, with the counts of this pass. */

@@ -1,6 +1,7 @@
-import type { CopyStatus, VolumeStatus } from '#model/volume-status.ts';
+import type { CopyStatus, VolumeStatus, VolumeTimes } from '#model/volume-status.ts';
 import type { Link, PrimaryState } from '../core/primary-state.ts';
 import { waitingSince } from '../core/primary.ts';
+import { recentWindowMs, sumRecent } from '../core/recent.ts';
 import { piecesOf } from '../core/scan.ts';
 import type { DamageView, FileSystemFault } from './control.ts';
 import type { Usage } from './file-system.ts';
@@ -32,6 +33,20 @@ function copyStatus({ config }: PrimaryState, { node, phase, scan, error, resync
 export function stalledMs(state: PrimaryState): number {
   const waitedMs = performance.now() - (waitingSince(state) ?? Number.POSITIVE_INFINITY);
   return waitedMs >= state.config.stallMs ? Math.round(waitedMs) : 0;
+}
+
+export function timesOf(state: PrimaryState, now: number): VolumeTimes {
+  const copies = [state.local, ...state.links.values()].map((link) => {
+    const { doneBytes, totalBytes } = copyStatus(state, link);
+    const resync = { doneBytes, totalBytes, sentBytes: sumRecent(link.resynced, now).bytes };
+    return {
+      node: link.node,
+      roundTrips: sumRecent(link.roundTrips, now),
+      ...(link.phase === 'resyncing' && { resync }),
+    };
+  });
+  const windowMs = Math.min(recentWindowMs(now), now - state.local.since);
+  return { windowMs, waits: sumRecent(state.waits, now), stalledMs: stalledMs(state), copies };
 }
 
 /** `state` is undefined between terms. */

@@ -17,6 +17,7 @@ import { flush } from './file-system.ts';
 import type { InterruptedMount } from './latest-writes.ts';
 import { type MountDependencies, MountedVolume } from './mounted-volume.ts';
 import { describeDiskError, type PrimaryRunner } from './primary-runner.ts';
+import { timesOf } from './status.ts';
 import { writtenSince } from './written-ranges.ts';
 
 const SCRUB_POLL_MS = 20;
@@ -197,6 +198,7 @@ export class VolumeServer {
       return true;
     },
     flush: async ({ set }) => void (await flush(this.#mounted(set).dir)),
+    times: async ({ set }) => timesOf((this.#mounted(set).runner as PrimaryRunner).state, performance.now()),
     writtenSince: async ({ set, since }) => writtenSince(this.#mounted(set), since),
     scrub: async ({ set }) => {
       const volume = this.#mounted(set);

@@ -7,6 +7,7 @@ import {
   type PrimaryEffect,
   type PrimaryEvent,
 } from '#features/data/replication/core/primary-state.ts';
+import { timesOf } from '#features/data/replication/server/status.ts';
 import type { NodeId } from '#model/ids.ts';
 
 // What the simulator (test/simulate/volumes) does not pin down.
@@ -239,5 +240,33 @@ describe('a scrub', () => {
 
   test('only reports a difference if no checksum tells which copy is good', () => {
     expect(compare(good('b'))).toMatchObject({ pieces: [], differing: [0] });
+  });
+});
+
+describe('times', () => {
+  test("has each copy's round trip and the application's wait, for a minute at most", () => {
+    const { state, flushed, advance, writeAndFlush } = openPrimary();
+    writeAndFlush();
+    advance(2);
+    flushed(SELF);
+    advance(38);
+    flushed(REPLICA);
+    expect(timesOf(state, 59_999)).toMatchObject({
+      windowMs: 59_999,
+      waits: { count: 1, ms: 40 },
+      copies: [
+        { node: SELF, roundTrips: { ms: 2, bytes: 4 } },
+        { node: REPLICA, roundTrips: { ms: 40, bytes: 4 } },
+      ],
+    });
+    expect(timesOf(state, 60_000)).toMatchObject({ windowMs: 30_000, waits: { count: 0, ms: 0 } });
+  });
+
+  test('counts a flush that a copy never answered', () => {
+    const { state, post, advance, writeAndFlush } = openPrimary();
+    writeAndFlush();
+    advance(900);
+    post({ type: 'disconnected', node: REPLICA, error: 'it closed the connection' });
+    expect(timesOf(state, 900).copies[1]).toMatchObject({ node: REPLICA, roundTrips: { ms: 900 } });
   });
 });
