@@ -21,7 +21,7 @@ export const DEFAULT_MASTER_CONFIG = {
   /** A machine that could not run a slot is avoided for it this long, doubled with each failure up to the cap. */
   avoidMs: durationMs(30_000),
   avoidCapMs: durationMs(600_000),
-  /** A drained machine's next replica moves when the last one runs elsewhere, or after this. */
+  /** A drained machine's next replica moves when the last one is healthy elsewhere, or after this. */
   drainStepMs: durationMs(10_000),
   /** How long a voter must have ranked best, with no machine failing, before leadership is transferred to it. */
   stableMs: durationMs(10_000),

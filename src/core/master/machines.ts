@@ -53,14 +53,16 @@ export function evaluateFacts(master: MasterState, ctx: MasterContext, id: NodeI
     if (master.fleet.holderOf(move.text) === id) master.dirtyNodes.add(source);
 }
 
-/** Lets the next replica leave a drained machine once the previous one runs elsewhere, has ended or has timed out. */
+/** Lets the next replica leave a drained machine once the previous one is up elsewhere, has ended or has timed out. */
 export function stepDrain(master: MasterState, ctx: MasterContext, source: NodeId, now: MonoMs): void {
   const move = master.drains.get(source);
   if (move === undefined) return;
   const state = ctx.state.tasks.get(move.taskId)?.slots[move.slot]?.state;
   const target = state?.kind === 'assigned' ? state.node : undefined;
   const replicas = target === undefined || target === source ? [] : (ctx.facts.get(target)?.copies ?? []);
-  const arrived = replicas.some((c) => c.taskId === move.taskId && c.slot === move.slot && c.state === 'running');
+  const successor = replicas.find((c) => c.taskId === move.taskId && c.slot === move.slot && c.state === 'running');
+  // The successors take no turn on their machines, so only this wait paces them.
+  const arrived = successor !== undefined && successor.health !== 'starting';
   const over = state === undefined || state.kind === 'finished' || state.kind === 'failed';
   if (!arrived && !over && now < move.until) return;
   master.drains.delete(source);

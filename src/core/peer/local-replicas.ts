@@ -15,6 +15,7 @@ import { withUnlimitedLeases } from '../lease/unlimited.ts';
 import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEffect, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
+import { precedenceOf } from '../starts/precedence.ts';
 import { startRanks } from '../starts/start-order.ts';
 import { whyNotRunnable } from '../state/adoptions.ts';
 import { isNewStartCost } from '../state/start-costs.ts';
@@ -223,6 +224,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       // started from them (a running one is left alone). Exclusive replicas cannot start without a lease anyway.
       if (!wasCurrent && !isExclusive(task.spec)) continue;
       const { spec, specVersion } = taskAt(task, slot);
+      const precedence = precedenceOf(state, task, slot);
       replicas.push({
         taskId,
         slot,
@@ -238,6 +240,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         ...(record.state.evicts && { evicts: true }),
         ...(task.need && { isMeasured: true }),
         ...(isSuccessor(task, record) && { isSuccessor: true }),
+        ...(precedence && { precedence }),
       });
     }
     return replicas;

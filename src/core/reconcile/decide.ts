@@ -40,12 +40,17 @@ export function settle(ctx: ReconcileState): void {
   // The user of a folder may own a group, whose members then stop too.
   for (const replica of [...ctx.members].sort((a, b) => Number(!!a.spec?.group) - Number(!!b.spec?.group))) {
     const reason = whyOrphaned(ctx, replica);
-    if (reason !== undefined) stop(ctx, replica, ctx.leaseValid(replica), reason);
+    if (reason !== undefined) stopWithHost(ctx, replica, reason);
   }
   for (const replica of detachedJoiners(ctx))
-    stop(ctx, replica, ctx.leaseValid(replica), 'the container whose namespaces it shares stops');
+    stopWithHost(ctx, replica, 'the container whose namespaces it shares stops');
   orderStops(ctx);
   startWaiting(ctx);
+}
+
+function stopWithHost(ctx: ReconcileState, replica: Replica, reason: string): void {
+  if (replica.phase === 'running') replica.precedence = 'immediate';
+  stop(ctx, replica, ctx.leaseValid(replica), reason);
 }
 
 function decide(ctx: ReconcileState, replica: Replica): void {
@@ -356,6 +361,7 @@ export function started(ctx: ReconcileState, replica: Replica): void {
   replica.present = true;
   replica.exit = undefined;
   replica.startTries = 0;
+  replica.precedence = undefined;
   replica.error = '';
   replica.cause = undefined;
   replica.startedMono = ctx.now;

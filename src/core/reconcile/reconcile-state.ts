@@ -3,6 +3,7 @@ import type { IncidentKind } from '#model/incidents.ts';
 import { createRng, type Rng } from '#model/random.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { createWakeQueue, type WakeQueue } from '../lease/wake-queue.ts';
+import type { Precedence } from '../starts/precedence.ts';
 import type { ReconcileConfig } from './config.ts';
 import { type Replica, compareReplicas, createReplica, mayRun } from './replica.ts';
 import { StartQueue } from './start-queue.ts';
@@ -124,6 +125,15 @@ export class ReconcileState {
         return true;
     }
     return false;
+  }
+
+  /** The precedence of a replica that has just become desired. */
+  precedenceOf(replica: Replica, desired: DesiredReplica): Precedence | undefined {
+    // At a boot, the stops that the records show are long past.
+    if (!this.wasCurrent || replica.phase === 'running') return undefined;
+    const versions = [...(this.bySlot.get(replica.slotText) ?? [])].filter((one) => one.keyText === replica.keyText);
+    const hadTurn = versions.some(({ phase, precedence }) => phase !== 'waiting' || precedence === 'immediate');
+    return hadTurn ? 'immediate' : desired.precedence;
   }
 
   slotBusy(replica: Replica): boolean {

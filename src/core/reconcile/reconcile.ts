@@ -247,6 +247,7 @@ function onDesired(ctx: ReconcileState, event: EventOf<'desired'>, first: boolea
     wanted.add(id);
     const replica = ctx.replicas.get(id) ?? ctx.add(asNamed(desired), desired.spec.runtime);
     if (replica.desired === undefined) ctx.touchSlot(replica);
+    if (replica.desired === undefined) replica.precedence = ctx.precedenceOf(replica, desired);
     replica.desired = desired;
     replica.lost = false;
     if (!sameGeneration(replica.key.generation, desired.generation)) promote(ctx, replica, desired);

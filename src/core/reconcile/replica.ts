@@ -4,6 +4,7 @@ import { assertNever, type MonoMs, type WallMs } from '#model/ids.ts';
 import type { HealthCheck, TaskSpec } from '#model/task-spec.ts';
 import { leaseText, slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
+import type { Precedence } from '../starts/precedence.ts';
 import { formatReplicaId } from './replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from './types.ts';
 
@@ -112,6 +113,8 @@ export interface Replica {
   handle: string;
   address: string | undefined;
   ports: ReplicaFact['ports'];
+  /** Set until it runs. */
+  precedence?: Precedence | undefined;
   /** Order of arrival, for the start queue. */
   readonly order: number;
 }

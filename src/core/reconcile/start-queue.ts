@@ -1,3 +1,4 @@
+import type { Precedence } from '../starts/precedence.ts';
 import { compareRanks, PLACES_PER_STACK, rankWithoutStack } from '../starts/start-order.ts';
 import { healthCheckOf, type Replica } from './replica.ts';
 import type { EventOf, ReconcileEffect, ReplicaId } from './types.ts';
@@ -26,6 +27,7 @@ interface WarmUp {
   sample?: { readonly at: number; readonly cpuMs: number };
   isIdle: boolean;
   wasBlocked?: boolean;
+  readonly precedence: Precedence | undefined;
 }
 
 /** The part of reconciliation's state that the queue uses. */
@@ -91,9 +93,9 @@ export class StartQueue {
     const holders = ready.length === 0 ? [] : [...this.#warming.keys()].filter((one) => this.#holdsPlace(one));
     for (const replica of ready.sort(inStartOrder)) {
       const isPaced = this.isPaced && replica.spec?.job === undefined && !replica.spec?.oneOff;
-      if (isPaced && (queued.size > 0 || holders.length >= this.#placesFor(replica, holders))) queued.add(replica);
+      if (isPaced && this.#mustWait(replica, holders, queued)) queued.add(replica);
       else if (start(replica) && isPaced) {
-        this.#warming.set(replica, { since: this.#ctx.now, isIdle: false });
+        this.#warming.set(replica, { since: this.#ctx.now, isIdle: false, precedence: replica.precedence });
         holders.push(replica);
       }
     }
@@ -169,6 +171,20 @@ export class StartQueue {
     if (warmUp === undefined || this.#isBlocked(replica)) return false;
     if (replica.phase === 'starting') return this.#ctx.now - warmUp.since < LONGEST_MS.starting;
     return replica.phase === 'running' && replica.health !== 'healthy' && !warmUp.isIdle;
+  }
+
+  #mustWait(replica: Replica, holders: readonly Replica[], ahead: ReadonlySet<Replica>): boolean {
+    if (replica.precedence === 'immediate' || this.#isAwaited(replica)) return false;
+    if (replica.precedence === undefined) return ahead.size > 0 || holders.length >= this.#placesFor(replica, holders);
+    const rivals = holders.filter((one) => this.#warming.get(one)?.precedence === 'evacuated');
+    return [...ahead].some((one) => one.precedence) || rivals.length >= this.#placesFor(replica, rivals);
+  }
+
+  /** Whether a start that took no turn waits for this replica, as for a dependency that an edit has added. */
+  #isAwaited({ spec }: Replica): boolean {
+    for (const { precedence, cause } of this.#warming.keys())
+      if (precedence === 'immediate' && cause?.kind === 'dependency' && cause.task === spec?.name) return true;
+    return false;
   }
 
   #placesFor(replica: Replica, holders: readonly Replica[]): number {

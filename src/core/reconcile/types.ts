@@ -5,6 +5,7 @@ import type { TaskId, WallMs } from '#model/ids.ts';
 import type { Incident, IncidentKind } from '#model/incidents.ts';
 import type { HealthCheck, TaskSpec } from '#model/task-spec.ts';
 import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
+import type { Precedence } from '../starts/precedence.ts';
 import type { StartRank } from '../starts/start-order.ts';
 import type { RunReport } from '#model/commands.ts';
 import type { ReplicaCause } from '#model/cause.ts';
@@ -28,6 +29,8 @@ export interface DesiredReplica extends LeaseKey {
   readonly isAwaited?: true;
   /** It takes over from a replica that was lost or moved. */
   readonly isSuccessor?: true;
+  /** Its predecessor was stopped on purpose. */
+  readonly precedence?: Precedence;
   /** Set for the tasks of a stack. */
   readonly startRank?: StartRank;
   /** Other replicas were evicted to make room for this one. */

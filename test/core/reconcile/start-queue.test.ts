@@ -196,6 +196,30 @@ describe('paced starts', () => {
     expect(rounds).toBeLessThanOrEqual(8);
   });
 
+  it('let evacuated replicas wait for each other, but not for the others', () => {
+    const m = machine(1);
+    const others = many(5);
+    const evacuated = ['a', 'b', 'c'].map((name) => service(name, {}, { precedence: 'evacuated' }));
+    m.desired(others);
+    expect(startsIn(m.desired([...others, ...evacuated]))).toEqual(['a', 'b']);
+  });
+
+  it('give no precedence at a boot', () => {
+    const all = many(5).map((one) => ({ ...one, precedence: 'immediate' as const }));
+    expect(startsIn(machine(1).desired(all))).toHaveLength(2);
+  });
+
+  it('start a new dependency at once if a replica that takes no turn waits for it', () => {
+    const m = machine(1);
+    const others = many(5);
+    const web = service('web', {}, { precedence: 'immediate' });
+    m.desired(others);
+    expect(startsIn(m.desired([...others, web, service('db', { name: 'db' })]))).toEqual(['web']);
+    const cause = { kind: 'dependency', task: 'db', isBlocked: false } as const;
+    const waits = m.run({ type: 'start-progress', replicaId: formatReplicaId(web), words: 'waits', cause });
+    expect(startsIn(waits)).toEqual(['db']);
+  });
+
   it('leave out jobs and one-off commands', () => {
     const m = machine(1);
     expect(startsIn(m.desired([...many(5), service('job', { job: 'j' }), service('run', { oneOff: true })]))).toEqual([

@@ -6,6 +6,7 @@ import { makeWorld } from '#test/simulate/world/world.ts';
 import type { Machine } from '#test/simulate/world/machine.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { Peer } from '#core/peer/peer.ts';
+import { isQueued } from '#core/starts/start-times.ts';
 import { serviceDirectory } from '#features/network/service-network/core/directory.ts';
 import { historyOf } from '#features/applications/rolling-updates/core/history.ts';
 import { taskId } from '#model/ids.ts';
@@ -146,7 +147,7 @@ test('scaling restarts nothing and is no revision', () => {
   expect(statuses()).toHaveLength(1);
 });
 
-test('the time that a new replica waits for its turn to start does not count towards the timeout', () => {
+test('a rollout is not held up by tasks that wait for their turn to start', () => {
   const { world, entry, update, wait, seen, statuses } = cluster('queued');
   for (const m of world.machines) {
     m.engine.cpu = new SimCpu(m, { cores: 1, engineMs: 5000, warmUpMs: 0, stallMsPerJob: 0 });
@@ -156,7 +157,7 @@ test('the time that a new replica waits for its turn to start does not count tow
   wait(1000);
   update('new', { update: readUpdatePolicy({ timeout: '30s' }) });
   wait(120_000);
-  expect(seen.starts.filter((one) => one.endsWith('new'))).toEqual([]);
-  wait(120_000);
+  expect(seen.starts.filter((one) => one.endsWith('new'))).toHaveLength(3);
+  expect(entry().peer?.replicas().some(isQueued)).toBe(true);
   expect(statuses()).toEqual(['completed', 'completed']);
 });
