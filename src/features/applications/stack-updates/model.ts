@@ -23,6 +23,8 @@ export const RETRIES_VERSION = 14;
 export const TRIALS_VERSION = 14;
 /** First records version in which stopped services get new images too. */
 export const STOPPED_SERVICES_VERSION = 15;
+/** First records version in which an edit of files that are only read does not stop a stack with data. */
+export const READ_ONLY_EDITS_VERSION = 15;
 export const MAX_MIN_AGE_MS = 365 * 86_400_000;
 export const UPDATE_LIMITS = { history: 10, failedVersions: 100, attempts: 3, reasonLength: 1024 } as const;
 export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, windowMs: 3_600_000 } as const;
@@ -164,8 +166,10 @@ const Update = Closed({
       /** The `stackVersion` and the `definitionVersion` after the update's last change. */
       version: Str(32),
       definition: Str(32),
-      /** The stack has no data, so its replicas are replaced one by one. */
+      /** No data is at stake, so the stack's replicas are replaced one by one. */
       isRolling: Type.Boolean(),
+      /** The stack has data, but the edit changes only files that are read. Since version 15. */
+      isReadOnlyEdit: Type.Optional(Type.Literal(true)),
       /** `tasks` were not stopped before the update. Of these, `healthy` were healthy, and `delayed` wait until clients are admitted. */
       tasks: Names,
       healthy: Names,

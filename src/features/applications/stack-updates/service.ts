@@ -59,6 +59,7 @@ export function createStackUpdateService(
             api,
             images,
             checkVolumes: volumes.check,
+            changedFiles: transfers.changedFiles,
             tryUpdate,
             now: () => readClocks(api),
             stack,

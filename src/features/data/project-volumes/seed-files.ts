@@ -3,9 +3,10 @@ import { Compile } from 'typebox/compile';
 import type { BackupRecord, ChunkId } from '#model/backups.ts';
 import { parseJson } from '#model/json.ts';
 import type { MountContext } from './context.ts';
+import { presentSeed } from './core/edits.ts';
 import type { VolumeState } from './delivery.ts';
 import { baseSeed, isAdoptedSeed } from './document.ts';
-import { Entries, type Manifest } from './manifest.ts';
+import { DIRECTORY, Entries, type Manifest } from './manifest.ts';
 import { newestOf } from './stored-volumes.ts';
 
 // Reads single files of a seed or a backup, and fetches no others.
@@ -63,6 +64,25 @@ export async function seedManifest(
 ): Promise<Manifest | undefined> {
   const snapshot = newestOf(ctx, seed);
   return snapshot && (await checksumsOf(ctx, snapshot, signal));
+}
+
+/** The files and links that `to` adds, changes or lacks. Undefined if a manifest is missing. */
+export async function changedFiles(
+  ctx: MountContext,
+  from: string,
+  to: string,
+  signal: AbortSignal,
+): Promise<{ readonly path: string; readonly mode: number }[] | undefined> {
+  const before = await seedManifest(ctx, presentSeed(ctx.peer.state(), from), signal);
+  const after = await seedManifest(ctx, to, signal);
+  if (before === undefined || after === undefined) return undefined;
+  const onlyIn = (one: Manifest, other: Manifest) =>
+    [...one].flatMap(([path, { content, mode }]) =>
+      content === DIRECTORY || (other.get(path)?.content === content && other.get(path)?.mode === mode)
+        ? []
+        : { path, mode },
+    );
+  return [...onlyIn(before, after), ...onlyIn(after, before)];
 }
 
 /** The base of the merge of `seed`: what was delivered before or, for an adopted folder without a delivery, its `baseSeed`. */

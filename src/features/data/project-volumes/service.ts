@@ -15,6 +15,7 @@ import { answerDockerVolumes, findDockerVolumes, METHOD_DOCKER_VOLUMES } from '.
 import { createEditService, type EditService } from './edits/service.ts';
 import { answerDeleteVolumes, deleteLocalVolumes, type LocalVolume, METHOD_DELETE_VOLUMES } from './local-volumes.ts';
 import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
+import { changedFiles } from './seed-files.ts';
 import { seedVolumes } from './seeding.ts';
 import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts, stageSelection } from './stored-volumes.ts';
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
@@ -38,6 +39,7 @@ export interface VolumeTransfers {
   readonly locate: WithoutContext<typeof locateVolumes>;
   readonly prefetch: WithoutContext<typeof prefetchTransfer>;
   readonly build: WithoutContext<typeof buildTransfer>;
+  readonly changedFiles: WithoutContext<typeof changedFiles>;
   readonly partsIn: WithoutContext<typeof partsIn>;
   readonly stageSelection: WithoutContext<typeof stageSelection>;
   readonly storeEmptySeed: WithoutContext<typeof storeEmptySeed>;
@@ -98,6 +100,7 @@ export function createProjectVolumeService(
       deleteLocal: deleteLocalVolumes.bind(null, context),
       arrange: arrangeVolumes.bind(null, ctx),
       storeEmptySeed: storeEmptySeed.bind(null, ctx),
+      changedFiles: changedFiles.bind(null, ctx),
       partsIn: partsIn.bind(null, ctx),
       stageSelection: stageSelection.bind(null, ctx),
       partsOf: (task, signal) => partsIn(ctx, newestOf(ctx, task), signal),

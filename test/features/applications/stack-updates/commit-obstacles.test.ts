@@ -58,6 +58,7 @@ function master(version = 14) {
       api,
       images,
       checkVolumes: async () => undefined,
+      changedFiles: vi.fn(),
       tryUpdate: vi.fn(),
       now: vi.fn(),
       stack: 'shop',

@@ -26,6 +26,8 @@ export function master(services?: Services, version = 14) {
     onPull: () => {},
     /** What the comparison of the volumes finds, by task. */
     volumeProblems: new Map<string, string>(),
+    /** The files that differ between any two seeds. */
+    changedFiles: undefined as { path: string; mode: number }[] | undefined,
     onReport: (_reason: string) => {},
   };
   const answer = (result: object) => ({ ok: true, index: s.state.applied, copies: 1, result });
@@ -64,6 +66,7 @@ export function master(services?: Services, version = 14) {
       ...{ api, stack, tryUpdate, update: some(activeUpdates.get(s.state, stack)) },
       images: { pull, bring: async () => {} } as never,
       checkVolumes: async (_node, { name }) => world.volumeProblems.get(name),
+      changedFiles: async () => world.changedFiles,
       now: () => ({ wall: s.now(), credibleAgeMs: world.credibleAgeMs }),
       signal: new AbortController().signal,
     });

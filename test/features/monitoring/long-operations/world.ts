@@ -231,6 +231,7 @@ export class World {
       api: this.api(master),
       images,
       checkVolumes: async () => this.volumeProblem,
+      changedFiles: async () => undefined,
       tryUpdate: () => Promise.reject(new Error('no trial was requested')),
       now: () => ({ wall: START + this.now, credibleAgeMs: Infinity }),
       stack: 'shop',

@@ -41,6 +41,8 @@ export const ApplyStep = Closed({
   basis: Str(32),
   images: Type.Array(Closed({ task: StackName, pins: ImagePins }), { maxItems: STACK_LIMITS.services }),
   isRolling: Type.Boolean(),
+  /** This field exists since version 15. */
+  isReadOnlyEdit: Type.Optional(Type.Literal(true)),
   tasks: Names,
   healthy: Names,
   ended: Names,
@@ -115,7 +117,7 @@ const backupsOfIdle = (change: Change, tasks: readonly TaskRecord[]): Applied['b
 export function applyVersions(change: Change, stack: string, update: Update, step: ApplyStep): ApplyResult {
   const { state } = change;
   const { edit } = update;
-  const { isRolling, healthy } = step;
+  const { isRolling, isReadOnlyEdit, healthy } = step;
   const tasks = servicesOf(state, stack).filter(({ spec }) => step.tasks.includes(spec.name));
   if (step.basis !== stackVersion(state, stack) || (!isRolling && tasks.some(isActive)))
     return refused('stale', 'the stack was changed meanwhile');
@@ -153,6 +155,7 @@ export function applyVersions(change: Change, stack: string, update: Update, ste
     version: stackVersion(state, stack),
     definition: definitionOf(state, stack),
     isRolling,
+    ...(isReadOnlyEdit && { isReadOnlyEdit }),
     tasks: names,
     healthy,
     // An added service may be a migration.

@@ -172,7 +172,12 @@ export const rollBackUpdate = defineCommand({
       (update.edit && whyNotUndoable(change.state, stack, update.edit)) ??
       (withData ? whyNotRestorable(change.state, update.applied) : undefined);
     if (obstacle !== undefined) return refused('refused', obstacle);
-    const { elsewhere, backups } = update.applied;
+    const { elsewhere, backups, isReadOnlyEdit } = update.applied;
+    if (withData && isReadOnlyEdit)
+      return refused(
+        'refused',
+        `its update changed only files that are read, and took no backup. Leave out --with-data, or choose a point from task-org history ${stack}`,
+      );
     if (withData && elsewhere && backups.length === 0)
       return refused(
         'refused',

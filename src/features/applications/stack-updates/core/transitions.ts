@@ -119,6 +119,7 @@ export const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: n
 
 /** Says why a failure of the new versions would pause the update. */
 export function whyNoRollback(state: ClusterState, update: Update, applied: Applied): string | undefined {
+  if (applied.isReadOnlyEdit) return undefined;
   const added = namesWith(update.edit, 'create');
   if (applied.isRolling) {
     const replaced = changedTasks(update).flatMap(({ task }) => (added.includes(task) ? [] : task));

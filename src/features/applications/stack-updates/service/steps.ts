@@ -20,6 +20,7 @@ import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts
 import { firstSeenAt, imageSightings } from '#features/applications/images/core.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import { writesData } from '#features/applications/rolling-updates/core.ts';
+import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { advanceUpdate, type Step, targetOf } from '../core/commands.ts';
 import { editedTasks, namesWith } from '../core/edits.ts';
 import { isHealthy, isStarting } from '../core/health.ts';
@@ -53,6 +54,7 @@ import {
   STOPPED_SERVICES_VERSION,
   type Update,
 } from '../model.ts';
+import { mayBeProgram, newReadOnlyFiles } from './read-only-edits.ts';
 import { takeTurn } from './turns.ts';
 import type { CheckVolumes } from './volume-check.ts';
 import { reportsOf, whyWaiting } from './waiting.ts';
@@ -73,6 +75,7 @@ export interface Work {
   readonly api: ApiContext;
   readonly images: ImageService['operations'];
   readonly checkVolumes: CheckVolumes;
+  readonly changedFiles: VolumeTransfers['changedFiles'];
   readonly tryUpdate: TryUpdate;
   readonly now: () => Now;
   readonly stack: string;
@@ -308,6 +311,16 @@ const isRetriedCommit = ({ api, stack, update, stops }: Work): boolean =>
   update.edit?.commit !== undefined &&
   (stops.count > 0 || update.attempt > 1 || endedUpdates(api.driver.peer.state(), stack).at(-1)?.isAfterError === true);
 
+/** Files that cannot be compared count as programs. */
+async function changesOnlyReadFiles({ api, update, changedFiles, signal }: Work, specs: readonly TaskSpec[]) {
+  const mounts = update.edit && newReadOnlyFiles(api.driver.peer.state(), update.edit, specs);
+  for (const mount of mounts ?? []) {
+    const files = await changedFiles(mount.from, mount.to, signal);
+    if (files === undefined || files.some((file) => mayBeProgram(mount, file))) return false;
+  }
+  return mounts !== undefined;
+}
+
 async function applyVersions(work: Work, { specs, basis }: Versions): Promise<string | undefined> {
   const { api, stack, update } = work;
   const { state } = api.driver.peer;
@@ -331,12 +344,15 @@ async function applyVersions(work: Work, { specs, basis }: Versions): Promise<st
   const hasData =
     [...servicesOf(state(), stack), ...edited].some(writesData) &&
     !touched.every((task) => isTunnel(task) && !writesData(task));
+  // A new stack has nothing to stop or to back up.
+  const isAtStake = (hasData || elsewhere !== undefined) && servicesOf(state(), stack).length > 0;
+  const isReadOnlyEdit = isAtStake && (await changesOnlyReadFiles(work, specs));
   const step: Step = {
     action: 'apply',
     basis,
     images: specs.flatMap(({ name, imagePins }) => (imagePins ? { task: name, pins: [...imagePins] } : [])),
-    // A new stack has nothing to stop or to back up.
-    isRolling: (!hasData && elsewhere === undefined) || servicesOf(state(), stack).length === 0,
+    isRolling: !isAtStake || isReadOnlyEdit,
+    ...(isReadOnlyEdit && { isReadOnlyEdit }),
     tasks: namesOf(running()),
     healthy: namesOf(running().filter((task) => isHealthy(reportsOf(api), task))),
     ended: namesOf(running().filter(hasEnded)),
