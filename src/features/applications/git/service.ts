@@ -15,7 +15,7 @@ import { describeCommit } from '#features/applications/stack-updates/core.ts';
 import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import { isUnderDocker, type VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { gitProblems, viewLink } from './core/views.ts';
-import { CLONES_DIRECTORY, links, repositories } from './model.ts';
+import { CLONES_DIRECTORY, fetchStates, links, repositories } from './model.ts';
 import { grantRoutes } from './service/access.ts';
 import type { Follower } from './service/follower.ts';
 import { gitRoutes } from './service/routes.ts';
@@ -108,8 +108,13 @@ export function createGitService(ctx: FeatureContext, volumes: VolumeTransfers, 
     },
     start: (api) => {
       ctx.notices.subscribe(({ type }) => {
-        if (type === 'records-changed' && timer === undefined && !isStopped && repositories.all(peer.state()).size > 0)
-          schedule(api, 0);
+        if (type !== 'records-changed' || isStopped || repositories.all(peer.state()).size === 0) return;
+        if (timer === undefined) schedule(api, 0);
+        // An announced commit does not wait for the next tick.
+        for (const [name, follower] of isMasterWithKey(api) ? followers : []) {
+          const { requested = 0, served = 0 } = fetchStates.get(peer.state(), name) ?? {};
+          if (requested > served) follower.tick();
+        }
       });
       schedule(api, TICK_MS);
     },

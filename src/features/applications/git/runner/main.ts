@@ -1,3 +1,4 @@
+import { flushCompileCache } from 'node:module';
 import { answerRequests } from '#adapters/process/request-process.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { describeError } from '../errors.ts';
@@ -19,6 +20,8 @@ async function answer(request: Request): Promise<Answers[keyof Answers]> {
   if (request.type === 'scan') return await scan(request);
   const { upload: next, ...comparison } = await compare(request);
   upload = next;
+  // This process is killed after each round, and would then compile all its code again for the next commit.
+  flushCompileCache();
   return comparison;
 }
 

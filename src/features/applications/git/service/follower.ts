@@ -96,6 +96,7 @@ export class Follower {
     if (!polls && !(mayRetry && this.#dueStacks().length > 0)) return;
     this.#requested = requested;
     this.#round = this.#run(polls)
+      .finally(this.#runner.end)
       .catch((error: unknown) => {
         if (!this.#stopping.signal.aborted)
           log.warn({ repository: this.#name, error: describeError(error) }, 'a repository will be read again');
@@ -130,6 +131,7 @@ export class Follower {
         recordPoll.create(metaOf(api), { name: this.#name, version, served: polls ? requested : served, ...fields }),
       );
     const isRequested = polls && requested > served;
+    if (isRequested) this.#runner.start();
     const { head, error, isNew } = await this.#fetch(clone, repository, fetched, polls, isRequested);
     const offered = repository.hostKey === undefined && polls ? await clone.offeredHostKey() : undefined;
     const outcome = { ...(error !== undefined && { error }), ...(offered !== undefined && { hostKey: offered }) };
@@ -175,6 +177,7 @@ export class Follower {
       }
       return isDone;
     } finally {
+      // It must not write to the checkout while that is deleted.
       this.#runner.end();
       await rm(work, { recursive: true, force: true });
     }
@@ -199,6 +202,7 @@ export class Follower {
         this.#schedule(this.#poll, true, repository.pollMs);
         return { head: await recorded(), error: fitted(describeError(this.#tooLarge.cause)) };
       }
+      if (isNeeded) this.#runner.start();
       if (isNeeded && (await clone.head())?.id !== id)
         await clone.fetch(id).catch((cause: unknown) => {
           if (hasCode(cause, 'too_large')) this.#tooLarge = { id, cause };

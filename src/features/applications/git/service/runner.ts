@@ -10,10 +10,15 @@ const TIMEOUT_MS = 10 * 60_000;
 export class Runner {
   #process: RequestProcess<Request, Answer> | undefined;
 
-  async ask<T extends keyof Requests>(type: T, request: Requests[T]): Promise<Answers[T]> {
+  /** Call it early, so that the process loads its code while a commit is downloaded. */
+  start(): RequestProcess<Request, Answer> {
     this.#process ??= new RequestProcess(PROGRAM, () => (this.#process = undefined));
+    return this.#process;
+  }
+
+  async ask<T extends keyof Requests>(type: T, request: Requests[T]): Promise<Answers[T]> {
     const timer = setTimeout(this.end, TIMEOUT_MS);
-    const answer = await this.#process
+    const answer = await this.start()
       .ask({ type, ...request } as Request)
       .catch((cause: unknown) => {
         throw new TaskOrgError('aborted', 'the process that reads its files has ended or timed out', { cause });
