@@ -70,6 +70,8 @@ export interface CaptureJob {
   readonly canPause: boolean;
   /** It is a member of a common instant, and may share its thread with other members. */
   readonly isCommon?: boolean;
+  /** Other captures may run on the thread between its stages. */
+  readonly sharesThread?: boolean;
   /** The disk may refuse writes, so no cache is saved and a failed flush does not stop the reading. Needs data without a writer. */
   readonly isStreamed?: true;
   /** Limit on the disk usage of a container's writable layer. */

@@ -103,7 +103,7 @@ function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage
   function readRunning(): boolean {
     const isDone = run.readRunning();
     // The failure of another capture on this thread would drop the chunks that are not durable yet.
-    if (ctx.job.isCommon) {
+    if (ctx.job.sharesThread) {
       chunks.settle();
       chunks.flush();
     }

@@ -1,8 +1,8 @@
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { noteProgress } from '#adapters/worker/stall-timeout.ts';
-import { SharedTurns } from '#driver/shared-turns.ts';
 import { toTaskOrgError } from '#model/errors.ts';
+import type { Meeting } from '#model/instants.ts';
 import { LIMITS } from '#model/limits.ts';
 import {
   type Capture,
@@ -14,7 +14,8 @@ import {
 } from '#ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
-import { followStages, ThreadLock } from './capture-stages.ts';
+import { followStages, type ThreadLock } from './capture-stages.ts';
+import { CommonCaptures } from './common-turns.ts';
 import { endDownload, type DownloadFlag, type Flag, hasAdvanced, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { IntegrityJob } from './integrity.ts';
 import { type RestoreJob, restoreCost } from './restore.ts';
@@ -50,10 +51,7 @@ const MIXED = { files: 2048, bytes: 128 * 1024 * 1024 } as const;
 export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: DirectoryTreesOptions): DataTrees {
   const workers = new Threads(chunks);
   const captures = new Pool(workers, limits.captures);
-  /** The members of a common instant wait for each other, and their change trackers are on one thread, so they share it. */
-  const commonCaptures = new SharedTurns<{ readonly thread: Thread; readonly lock: ThreadLock }>((signal, work) =>
-    captures.run(signal, (thread) => work({ thread, lock: new ThreadLock() })),
-  );
+  const commonCaptures = new CommonCaptures(captures);
   /** For captures that wait for an upload. Further ones queue. */
   const uploads = new Pool(workers, 2);
   const restores = new Pool(workers, restorers);
@@ -86,6 +84,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
     outlet: ChunkOutlet | undefined,
     signal: AbortSignal,
   ): Promise<Capture> => {
+    const isGuest = request.meeting === undefined && !request.background && commonCaptures.isOpen;
     const job: CaptureJob = {
       parts: request.parts,
       previous: request.previous,
@@ -101,18 +100,20 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       stagingDir: dir,
       canPause: request.freeze !== undefined,
       isCommon: request.meeting !== undefined,
+      sharesThread: request.meeting !== undefined || isGuest,
       layerBytes: limits.layerBytes ?? LIMITS.layerBytes,
     };
-    const runOn = (thread: Thread, lock?: ThreadLock): Promise<Capture> =>
+    const runOn = (thread: Thread, lock?: ThreadLock, meeting?: Meeting): Promise<Capture> =>
       flagged(signal, (flag) => {
         const stages = thread.stream('capture', { job, flag, outlet }, signal, outlet && [outlet.port]);
-        return followStages(stages, request, flag, lock).finally(() => {
+        return followStages(stages, { ...request, meeting }, flag, lock).finally(() => {
           if (job.tracking === 'use' || job.tracking === 'keep') captures.keepFor(TRACKED_IDLE_MS);
         });
       });
-    return request.meeting === undefined
-      ? (request.background ? uploads : captures).run(signal, runOn)
-      : commonCaptures.run(request.meeting.id, signal, ({ thread, lock }) => runOn(thread, lock));
+    if (request.meeting !== undefined) return commonCaptures.asMember(request.meeting, signal, runOn);
+    return isGuest
+      ? commonCaptures.asGuest(signal, runOn)
+      : (request.background ? uploads : captures).run(signal, runOn);
   };
 
   const restore: DataTrees['restore'] = async (root, parts, signal, options = {}) => {

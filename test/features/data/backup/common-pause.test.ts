@@ -139,6 +139,19 @@ describe('a common pause', { timeout: 120_000 }, () => {
     expect((await idle.files()).map(({ path }) => path)).toContain('work/late');
   });
 
+  it('lets an unrelated task be captured while a member waits for another machine', async () => {
+    const app = new Service('app', 'n1');
+    const notes = new Service('notes', 'n1');
+    for (const { path } of [app, notes]) writeFileSync(join(path, 'a'), 'a');
+    const reach: Meeting['reach'] = async (step) => {
+      // The other machine is prepared only after this.
+      if (step === 'prepared') await notes.capture();
+      return 'proceed';
+    };
+    expect(await app.capture({ id: 'waiting', reach, leave: () => {} })).toMatchObject({ isCommon: true });
+    for (const service of [app, notes]) expect((await service.files()).map(({ path }) => path)).toContain('work/a');
+  });
+
   it('ends by a local timeout if a machine dies in it, and the others keep their backups', async () => {
     const [app, db] = [new Service('app', 'n1'), new Service('db', 'n2')];
     for (const { path } of [app, db]) writeFileSync(join(path, 'a'), 'a');

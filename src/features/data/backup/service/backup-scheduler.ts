@@ -15,6 +15,7 @@ import { offsiteOnlyError } from '#model/offsite-only.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { backUp } from './back-up.ts';
+import { BackupTurns } from './backup-turns.ts';
 import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
 import { isEvacuated } from './evacuation.ts';
 import { handOver, handOverVolume } from './hand-over.ts';
@@ -42,14 +43,14 @@ const BACKUP_AFTER_START_MS = 2_000;
 const RECOVERY_POLL_MS = 500;
 /** The longest that a backup waits while tasks on this machine wait for their turn to start. */
 const MAX_POSTPONED_MS = 30_000;
-/** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
-const MAX_CONCURRENT = 2;
 /** A stopped replica's final backup fails after this time without progress. A slot that was moving then resumes on this machine. */
 const FINAL_BACKUP_STALL_MS = 120_000;
 /** How long a `keepMemory` request stays valid. The move has started or been abandoned by then. */
 const MEMORY_WANTED_MS = 300_000;
 /** A routine instant waits this long for other work on a member's data. */
 const BUSY_MEMBER_MS = 5_000;
+/** An instant that keeps a member waiting delays its routine backups by this much, unless that would repeat a `before` command. */
+const INSTANT_WAIT_MS = 2_000;
 
 export interface BackupScheduler extends DataHooks {
   /** Saves the replica's memory if it moves soon. Throws not_found if it is not here, refused if unsupported. */
@@ -120,9 +121,10 @@ export function createBackupScheduler(
   const inProgress = new Map<DataSetId, { readonly done: Promise<BackupRecord>; readonly cancel: AbortController }>();
   /** Of the running backups, oldest first. A final one is listed under its replica. */
   const startTimes = new Map<DataSetId | ReplicaId, MonoMs>();
-  const isAtLimit = (): boolean => inProgress.size >= (ctx.gate?.isSmallMachine ? 1 : MAX_CONCURRENT);
+  const turns = new BackupTurns(ctx, arm);
+  const dueAtOf = (e: Entry): number => Math.max(e.dueAt, ...e.instants.values());
   const isIdle = (e: Entry): boolean =>
-    e.isRunning && e.instants.size === 0 && !inProgress.has(e.of.set) && !skipsBackups(e.of.replica.taskId);
+    e.isRunning && dueAtOf(e) < Infinity && !inProgress.has(e.of.set) && !skipsBackups(e.of.replica.taskId);
   const skipsBackups = (id: TaskId): boolean => isOffsiteOnly(peer.state().tasks.get(id)?.spec);
   /** An update and an eject also stop a task through a replacement, but they change none of such data. */
   const isBeingReplaced = (id: TaskId): boolean =>
@@ -156,7 +158,7 @@ export function createBackupScheduler(
       remove(set);
       savedAtStop.delete(set);
       const status = { at: null, error: '' };
-      entries.set(set, { of, isRunning, dueAt, removed: new AbortController(), status, instants: new Set() });
+      entries.set(set, { of, isRunning, dueAt, removed: new AbortController(), status, instants: new Map() });
     }
     arm();
   }
@@ -164,17 +166,19 @@ export function createBackupScheduler(
   function arm(): void {
     cancelTimer?.();
     cancelTimer = undefined;
-    if (closing.signal.aborted || isAtLimit()) return;
-    const due = [...entries.values()].filter(isIdle).map((e) => e.dueAt);
+    if (closing.signal.aborted || turns.areTaken) return;
+    const due = [...entries.values()].filter(isIdle).map(dueAtOf);
     if (due.length > 0) cancelTimer = clock.at(Math.min(...due) as MonoMs, beginDue);
   }
 
   function beginDue(): void {
     const now = clock.mono();
-    const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
+    const due = [...entries.values()].filter((e) => isIdle(e) && dueAtOf(e) <= now);
     const hasQueue = due.length > 0 && peer.replicas().some(isQueued);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
-      if (isAtLimit()) break;
+      if (turns.areTaken) break;
+      // An instant may just have reserved it.
+      if (dueAtOf(entry) > now) continue;
       entry.postponedSince ??= now;
       if (ctx.volumes?.isRecovering(entry.of.set) || (hasQueue && now < entry.postponedSince + MAX_POSTPONED_MS)) {
         entry.dueAt = (now + RECOVERY_POLL_MS) as MonoMs;
@@ -184,7 +188,7 @@ export function createBackupScheduler(
       const instant = leadInstant?.(entry.of.set);
       if (instant !== undefined) {
         // If the instant does not back the entry up, it is still due afterwards.
-        void reserved(entry, () => instant);
+        void reserved(entry, 'leader', () => instant);
         continue;
       }
       begin(entry, 'due').catch((error: unknown) => {
@@ -195,12 +199,12 @@ export function createBackupScheduler(
     arm();
   }
 
-  async function reserved<T>(entry: Entry, work: () => Promise<T>): Promise<T> {
-    entry.instants.add(work);
+  async function reserved<T>(entry: Entry, role: Meeting | 'leader', work: () => Promise<T>): Promise<T> {
+    entry.instants.set(role, entry.of.policy.before.length > 0 ? Infinity : clock.mono() + INSTANT_WAIT_MS);
     try {
       return await work();
     } finally {
-      entry.instants.delete(work);
+      entry.instants.delete(role);
       arm();
     }
   }
@@ -218,9 +222,10 @@ export function createBackupScheduler(
     const earlyMs =
       together?.everyMs === undefined ? 0 : debtMs(entry.of.policy, together.everyMs, entry.dueAt - clock.mono());
     if (together) signal.addEventListener('abort', together.meeting.leave);
+    turns.begin(entry.of.set);
     const done = untilStalled(ctx.locks, LIMITS.dataStallMs)
       .run(entry.of.set, signal, async (s) => {
-        const result = await runBackup(ctx, entry, { occasion, memory, together, reporter }, s);
+        const result = await runBackup(ctx, entry, { occasion, memory, together, reporter, turns }, s);
         restMs = result.restMs;
         return result.backup;
       })
@@ -232,6 +237,8 @@ export function createBackupScheduler(
       .finally(() => {
         inProgress.delete(entry.of.set);
         startTimes.delete(entry.of.set);
+        turns.end(entry.of.set);
+        if (together) entry.instants.delete('leader');
         const waitMs = Math.max(entry.of.policy.everyMs, restMs) + earlyMs;
         if (occasion !== 'ahead') entry.dueAt = (clock.mono() + waitMs) as MonoMs;
         arm();
@@ -330,15 +337,17 @@ export function createBackupScheduler(
   async function backUpTogether(set: DataSetId, meeting: Meeting, everyMs?: number): Promise<CommonBackup | undefined> {
     const entry = need(set);
     if (everyMs !== undefined && ctx.volumes?.isRecovering(set)) return undefined;
-    return await reserved(entry, async () => {
+    return await reserved(entry, meeting, async () => {
       const patience = everyMs === undefined ? closing.signal : AbortSignal.timeout(BUSY_MEMBER_MS);
       await unlessAborted(
         ctx.locks.run(set, patience, async () => {}),
         patience,
       );
       if ((await meeting.reach('admitted')) === 'alone') return undefined;
+      // The others' commands may take a minute, during which this member keeps its own interval.
+      if (entry.of.policy.before.length === 0) await meeting.reach('hooked');
       while (inProgress.has(set)) await inProgress.get(set)?.done.catch(() => {});
-      if (entries.get(set) !== entry) return undefined;
+      if (entries.get(set) !== entry || closing.signal.aborted) return undefined;
       const together: Together = { meeting, everyMs };
       const backup = await begin(entry, everyMs === undefined ? 'asked' : 'due', false, together);
       return { backup, isCommon: together.isCommon === true };
@@ -430,7 +439,7 @@ export function createBackupScheduler(
       arm();
     },
     isSaving: (set) => finalBackups.get(set)?.aborted === false,
-    isBackingUp: () => inProgress.size > 0 || stopping.size > 0,
+    isBackingUp: () => turns.isInUse || stopping.size > 0,
     backingUpSince: () => startTimes.values().next().value,
     stop: async () => {
       closing.abort();

@@ -5,6 +5,7 @@ import type { Meeting } from '#model/instants.ts';
 import type { Capture, Instant } from '#ports/data-trees.ts';
 import type { LastBackup } from '#ports/task-backups.ts';
 import { backUp } from './back-up.ts';
+import type { BackupTurns } from './backup-turns.ts';
 import { type BackupContext, epochIdFor, newestOf } from './context.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { instantNow } from './instant.ts';
@@ -42,8 +43,8 @@ export interface Entry {
   dueAt: MonoMs;
   /** Since when a backup that is due has waited for other tasks' starts. */
   postponedSince?: number | undefined;
-  /** The common instants that it leads or waits for. It begins no routine backup meanwhile. */
-  readonly instants: Set<unknown>;
+  /** The common instants that it leads or waits for. Each has the time before which no routine backup begins meanwhile. */
+  readonly instants: Map<Meeting | 'leader', number>;
 }
 
 interface RunOptions {
@@ -51,13 +52,14 @@ interface RunOptions {
   readonly memory: boolean | undefined;
   readonly together: Together | undefined;
   readonly reporter: RestoreReporter | undefined;
+  readonly turns: BackupTurns;
 }
 
 /** The caller holds the data set's lock. `restMs` is the least delay of the next routine backup. */
 export async function runBackup(
   ctx: BackupContext,
   entry: Entry,
-  { occasion, memory, together, reporter }: RunOptions,
+  { occasion, memory, together, reporter, turns }: RunOptions,
   signal: AbortSignal,
 ): Promise<{ readonly backup: BackupRecord; readonly restMs: number }> {
   const { clock, log } = ctx;
@@ -74,10 +76,16 @@ export async function runBackup(
   const last = entry.capture?.backup ?? (isReplicated ? newestOf(ctx, of.set) : undefined);
   const isRoutine = (occasion === 'due' || isReplicated) && !rescan && entry.status.error === '';
   let scanMs = 0;
+  const whileWaiting = <T>(wait: Promise<T>): Promise<T> => turns.whileWaiting(of.set, wait);
+  const meeting: Meeting | undefined = together && {
+    ...together.meeting,
+    reach: (step, needsRepeat) => whileWaiting(together.meeting.reach(step, needsRepeat)),
+  };
   const writer = {
     ...of,
     ...shortcutsFor(of, last, isRoutine),
-    meeting: together?.meeting,
+    meeting,
+    whileWaiting,
     onCaptured: (capture: Capture): void => {
       scanMs = capture.scanMs ?? 0;
       if (together) together.isCommon = capture.isCommon === true;

@@ -25,6 +25,8 @@ export interface Writer extends Pausable {
   readonly tracking?: CaptureRequest['tracking'];
   readonly send?: CaptureRequest['send'];
   readonly meeting?: CaptureRequest['meeting'];
+  /** Wraps the wait for a hook. */
+  readonly whileWaiting?: <T>(wait: Promise<T>) => Promise<T>;
   readonly onCaptured?: (capture: Capture) => void;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
@@ -56,7 +58,8 @@ export async function takeSnapshot(
     await runBeforeHook(writer, signal);
     try {
       const { tracking, send, meeting } = writer;
-      await meeting?.reach('hooked');
+      // Any other member has passed this step before its backup began.
+      if (policy.before.length > 0) await meeting?.reach('hooked');
       const request = { set, parts, previous, baseline, freeze, tracking, send, meeting };
       const onMemoryMissing = writer.members?.length || writer.pauses ? undefined : writer.onMemoryMissing;
       if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
@@ -109,7 +112,7 @@ export class HookFailed extends TaskOrgError {
 }
 
 export async function runHook(
-  { replicaId, runtime }: Writer,
+  { replicaId, runtime, whileWaiting }: Writer,
   name: 'before' | 'after',
   command: readonly string[],
   signal: AbortSignal,
@@ -117,6 +120,7 @@ export async function runHook(
   if (command.length === 0) return;
   const both = AbortSignal.any([signal, AbortSignal.timeout(HOOK_TIMEOUT_MS)]);
   const read = firstCharacters(HOOK_OUTPUT_CHARACTERS);
-  const { exitCode, output } = await runInReplica(runtime, replicaId, command, read, both);
+  const running = runInReplica(runtime, replicaId, command, read, both);
+  const { exitCode, output } = await (whileWaiting?.(running) ?? running);
   if (exitCode !== 0) throw new HookFailed(name, exitCode, output.trim());
 }

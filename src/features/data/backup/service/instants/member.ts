@@ -12,12 +12,15 @@ import type { Join, Joined, Reach } from './messages.ts';
 const WAIT_MS: Record<MeetingStep, number> = {
   admitted: 10_000,
   hooked: HOOK_TIMEOUT_MS + 5_000,
-  // From here on the member holds its machine's capture thread, which an ordinary capture does for as long.
   prepared: 15_000,
+  // From here on the member holds its machine's capture thread, which an ordinary capture does for as long.
   ready: 15_000,
   paused: MAX_PAUSE_MS,
   checked: 15_000,
 };
+
+/** While `before` commands take longer than this, the machine admits other instants. */
+const LONG_HOOKS_MS = 2_000;
 
 export type AskCoordinator = (reach: Reach, signal: AbortSignal) => Promise<MeetingAnswer>;
 
@@ -35,11 +38,15 @@ export function createInstantMember(
       ask({ id, set, step: null, needsRepeat: false }, AbortSignal.timeout(WAIT_MS.admitted)).catch(() => {}),
     );
 
+    let giveWay = (): void => {};
+    let longHooks: NodeJS.Timeout | undefined;
+    let hasGivenWay = false;
+
     const admit = (signal: AbortSignal): Promise<void> =>
       new Promise((resolve, reject) => {
         const untilLeft = (): Promise<void> => {
           resolve();
-          return hasLeft;
+          return Promise.race([hasLeft, new Promise<void>((end) => void (giveWay = end))]);
         };
         admissions.run(id, signal, untilLeft).catch(reject);
       });
@@ -49,7 +56,18 @@ export function createInstantMember(
       const asking = async (): Promise<MeetingAnswer> => {
         signal.throwIfAborted();
         if (step === 'admitted') await admit(signal);
-        return await unlessAborted(ask({ id, set, step, needsRepeat }, signal), signal);
+        const answer = await unlessAborted(ask({ id, set, step, needsRepeat }, signal), signal);
+        clearTimeout(longHooks);
+        if (answer !== 'proceed') return answer;
+        if (step === 'admitted')
+          longHooks = setTimeout(() => {
+            hasGivenWay = true;
+            giveWay();
+          }, LONG_HOOKS_MS).unref();
+        // This admission is out of the machines' order, so only the timeout ends a mutual wait.
+        if (step === 'hooked' && hasGivenWay)
+          await admit(AbortSignal.any([left.signal, AbortSignal.timeout(WAIT_MS.admitted)]));
+        return answer;
       };
       const answer = await asking().catch((): MeetingAnswer => 'alone');
       if (answer === 'alone' || (step === 'checked' && answer === 'proceed')) left.abort();

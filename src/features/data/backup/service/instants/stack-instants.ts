@@ -56,6 +56,8 @@ export function createStackInstants(
   const { clock, log } = api;
   const takePart = createInstantMember(scheduler);
   const schedules = new Map<string, Schedule>();
+  /** The stacks whose routine instant is under way. */
+  const leading = new Set<string>();
   /** By data set that does not run: its generation and newest backup when that was known to have all of its writes. */
   const confirmed = new Map<DataSetId, string>();
   const newestOf = (set: DataSetId): ChunkId | undefined => newestBackup(peer.state().dataSets.get(set))?.root;
@@ -144,7 +146,7 @@ export function createStackInstants(
     const stack = ownerOf(peer.state(), set)?.task.spec.stack;
     const { dueAt = 0, failures = 0 } = (stack !== undefined && schedules.get(stack)) || {};
     const now = clock.mono();
-    if (stack === undefined || now < dueAt) return undefined;
+    if (stack === undefined || now < dueAt || leading.has(stack)) return undefined;
     const members = instantMembers(peer.state(), stack);
     const { leader, everyMs = 0 } = instantSchedule(members) ?? {};
     if (leader !== set || !members.every(canJoin)) return undefined;
@@ -154,7 +156,9 @@ export function createStackInstants(
     };
     for (const [name, old] of schedules) if (now - old.dueAt > LIMITS.dataStallMs) schedules.delete(name);
     plan(failures + 1);
-    return attempt(stack, everyMs, false).then(
+    leading.add(stack);
+    const attempted = attempt(stack, everyMs, false).finally(() => leading.delete(stack));
+    return attempted.then(
       ({ at }) => {
         if (at !== undefined) plan(0);
         else log[failures === 0 ? 'info' : 'debug']({ stack }, 'no common instant; the data is backed up separately');
