@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process';
 import { chmod, mkdir, rename, rm, stat, readFile, writeFile } from 'node:fs/promises';
 import { build } from 'esbuild';
 import { isBuilt, recordBuild, sourceHash } from './build-stamp.mjs';
+import { buildClient } from './build-client.mjs';
 import { buildWeb } from './build-web.mjs';
 
 /** Keeps dockerode's BuildKit support (gRPC, protobuf) outside the bundle, to be loaded on use. */
@@ -85,8 +86,7 @@ if (source !== undefined && !hasTypes && isBuilt(source)) {
 // Built beside and swapped in: a failed build leaves the old programs, and nobody meets half of the new ones.
 const fresh = `dist.new-${process.pid}`;
 await mkdir(fresh, { recursive: true });
-const programs = build({
-  entryPoints: isTestBuild ? { ...entries, ...tools } : entries,
+const common = {
   define: { TEST_BUILD: String(isTestBuild) },
   outdir: fresh,
   bundle: true,
@@ -96,17 +96,24 @@ const programs = build({
   target: 'node26',
   // V8 keeps the text of every loaded file, with two bytes a character if a comment is not Latin-1. Names stay, for stack traces.
   minifyWhitespace: true,
-  lineLimit: 200,
   legalComments: 'linked',
   sourcemap: 'linked',
   sourcesContent: false,
   alias: { ssh2: './config/tooling/ssh2-later.cjs' },
-  plugins: [lazyBuildKit, lazyBuiltins, lazyStringWidth],
   external: ['classic-level', '@fastify/swagger-ui', 'dockerode/lib/*', 'systeminformation', 'playwright-core'],
-  banner: { js: "import { createRequire as __cr } from 'node:module'; const require = __cr(import.meta.url);" },
   logLevel: 'warning',
-});
-await programs
+};
+const buildPrograms = (clientMain) =>
+  build({
+    ...common,
+    entryPoints: isTestBuild ? { ...entries, ...tools } : entries,
+    define: { ...common.define, CLIENT_MAIN: JSON.stringify(clientMain) },
+    lineLimit: 200,
+    plugins: [lazyBuildKit, lazyBuiltins, lazyStringWidth],
+    banner: { js: "import { createRequire as __cr } from 'node:module'; const require = __cr(import.meta.url);" },
+  });
+await buildClient({ ...common, plugins: [lazyBuildKit, lazyStringWidth] })
+  .then(buildPrograms)
   .then(() => buildWeb(`${fresh}/web`))
   .catch(async (error) => {
     await rm(fresh, { recursive: true, force: true });

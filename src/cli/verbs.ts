@@ -1,22 +1,30 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
 
-/** A top-level command: its name, its line in `task-org help --all`, and a loader for the function that defines it. */
-export type Verb = readonly [name: string, summary: string, load: () => Promise<(program: Command) => void>];
+/**
+ * A top-level command: its name, its line in `task-org help --all`, and a loader for the function that defines it.
+ * Given the arguments after the verb, the loader may leave out subcommands that they do not need.
+ */
+export type Verb = readonly [
+  name: string,
+  summary: string,
+  load: (args?: readonly string[]) => Promise<(program: Command) => void>,
+];
 
 const loadRestores = async () => (await import('#features/restores.ts')).featureRestores;
 const loadVerify = () => import('#features/data/verify/cli.ts');
 const loadMoves = async () => (await import('#features/applications/adopt/cli.ts')).moveCommands;
-const loadUpAndDown = async () => (await import('./commands/up-down.ts')).upAndDownCommands;
-async function loadCompose() {
-  const { composeCommands } = await import('#features/applications/compose/cli.ts');
-  const { updateCommand } = await import('#features/applications/stack-updates/cli.ts');
-  const { renameCommand } = await import('#features/applications/stack-rename/cli.ts');
-  return (program: Command) =>
-    composeCommands(program, (compose, projectName) => {
+const loadUpAndDown = async () => (await import('./commands/up-down.ts')).loadUpAndDownCommands();
+async function loadCompose(args?: readonly string[]) {
+  const { loadComposeCommands } = await import('#features/applications/compose/cli.ts');
+  return await loadComposeCommands(args, async () => {
+    const { updateCommand } = await import('#features/applications/stack-updates/cli.ts');
+    const { renameCommand } = await import('#features/applications/stack-rename/cli.ts');
+    return (compose, projectName) => {
       updateCommand(compose, projectName);
       renameCommand(compose, projectName);
-    });
+    };
+  });
 }
 
 /** By help heading. Only the verb that was typed is loaded, so import nothing here statically. */
@@ -344,6 +352,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
 };
 
 export async function defineAllVerbs(program: Command): Promise<void> {
-  const loaders = Object.values(VERBS).flatMap((verbs) => verbs.map(([, , load]) => load()));
-  for (const define of new Set(await Promise.all(loaders))) define(program);
+  await defineVerbs(program, Object.values(VERBS).flat());
+}
+
+/** Verbs may share a loader, or the function that it returns. */
+export async function defineVerbs(program: Command, verbs: readonly Verb[], args?: readonly string[]): Promise<void> {
+  const loaders = new Set(verbs.map(([, , load]) => load));
+  for (const define of new Set(await Promise.all([...loaders].map((load) => load(args))))) define(program);
 }

@@ -13,8 +13,6 @@ type BackupWords = Extract<TaskDocument['backup'], object>;
 /** Words of one hook, as the cluster keeps it. */
 const HOOK_WORDS = 64;
 
-export const asksForBackup = (value: unknown): boolean => value !== undefined && value !== 'off' && value !== false;
-
 /** Undefined: no backup. `isDefault` decides where the document says nothing. */
 export function readBackup(
   value: TaskDocument['backup'],

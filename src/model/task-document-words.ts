@@ -10,3 +10,6 @@ export function readWords(value: string | string[] | undefined, path: string, is
   issues.push({ path, message: `expected a command line or a list of texts: ${split.error}` });
   return [];
 }
+
+/** `value`: the `backup` of a task document. */
+export const asksForBackup = (value: unknown): boolean => value !== undefined && value !== 'off' && value !== false;

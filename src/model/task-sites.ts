@@ -1,5 +1,4 @@
 import { Type } from 'typebox';
-import { shortList } from './short-list.ts';
 
 // The `publishOn` field of a task. See src/features/network/sites/README.md.
 
@@ -31,7 +30,3 @@ export function publishOnLine(
   const field = `publishOn: ${names.length > MAX_MACHINES ? 'all' : `[${names.join(', ')}]`}`;
   return stack === undefined ? `${field} (run: --publish-on)` : `x-task-org: { ${field} }`;
 }
-
-/** Follows a task's ports in a listing. `machines`: its `publishedOn`. */
-export const onlyOn = (machines: readonly string[] | undefined): string =>
-  machines === undefined ? '' : machines.length === 0 ? ' on no machine' : ` only on ${shortList(machines, 3)}`;

@@ -1,9 +1,14 @@
 import type { EventEmitter } from 'node:events';
 import type { Command } from 'commander';
-import { composeCommands } from '#features/applications/compose/cli.ts';
+import { loadComposeCommands } from '#features/applications/compose/cli.ts';
 
 /** `compose up` and `compose down` as top-level commands, which also take the flags of `compose` itself, such as -f and -p. */
-export function upAndDownCommands(program: Command): void {
+export async function loadUpAndDownCommands(): Promise<(program: Command) => void> {
+  const composeCommands = await loadComposeCommands();
+  return (program) => upAndDownCommands(program, composeCommands);
+}
+
+function upAndDownCommands(program: Command, composeCommands: (program: Command) => void): void {
   const root = program.createCommand().copyInheritedSettings(program);
   composeCommands(root);
   for (const compose of root.commands)

@@ -14,7 +14,8 @@ import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports, clusterVersion } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isRecord } from '#model/schema-check.ts';
-import { asksForBackup, DEFAULT_BACKUP } from '#model/task-document-backup.ts';
+import { asksForBackup } from '#model/task-document-words.ts';
+import { DEFAULT_BACKUP } from '#model/task-document-backup.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import {
   DEFAULT_REPLICATION,

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { clientAction, collect, examples, whole } from '#terminal/command.ts';
 import { type ExecFlags, execInTask } from '#terminal/exec.ts';
-import { flushOrWarn } from '#features/data/live-folders/client.ts';
+import { flushOrWarn } from '#terminal/flush-folders.ts';
 
 export function execCommand(program: Command): void {
   const command = program

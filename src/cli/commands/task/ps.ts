@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { summarizeReplication, taskLosesNothing, worstReplication } from '#features/data/replication/text.ts';
-import { onlyOn } from '#model/task-sites.ts';
+import { onlyOn } from '#model/endpoint.ts';
 import { describeCopies, wantedSlots } from '#services/api/copies-text.ts';
 import { describeOffsiteCopy } from '#features/data/offsite/text.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Command } from 'commander';
 import { expandDataDir } from '#adapters/host/text-file.ts';
@@ -17,6 +18,7 @@ import { MOVE_TIMEOUT_S } from '#terminal/move.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
+import { codeCacheBase } from '#cli/code-cache.ts';
 import { leaveCluster } from '../node/leave.ts';
 import { deleteKeys } from './keys.ts';
 import {
@@ -89,6 +91,8 @@ async function removeProgram(isUsed: boolean): Promise<void> {
   if (isUsed) return print('the program stays, because another peer is running or installed');
   if (OWNS_RELEASES) requireGone(await sweep([programFiles]));
   await removeIfEmpty(releasesBase());
+  // Another user's cache may be out of reach, and does no harm.
+  await Promise.try(() => rm(codeCacheBase(), { recursive: true, force: true })).catch(() => {});
   if (existsSync(PACKAGE_DIR)) print('to remove the package, run: sudo apt-get remove task-org');
   else if (PROGRAM_DIR.endsWith('/lib/node_modules/task-org'))
     print('to remove the package, run: npm uninstall --global task-org');

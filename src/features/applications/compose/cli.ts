@@ -1,30 +1,36 @@
-import { type Command, Option } from 'commander';
-import { clientAction, collect, examples, whole } from '#terminal/command.ts';
-import { buildCommand, pushCommand } from './cli/build-command.ts';
+import type { Command } from 'commander';
+import { collect, examples } from '#terminal/command.ts';
 import { addCompatibility } from './cli/compatibility.ts';
-import { configCommand } from './cli/config.ts';
-import { cpCommand } from './cli/cp.ts';
-import type { DownFlags } from './cli/down-services.ts';
-import { execCommand } from './cli/exec.ts';
-import { imagesCommand } from './cli/images.ts';
-import { lsCommand, psCommand } from './cli/listings.ts';
-import { logsCommand } from './cli/logs.ts';
-import { portCommand } from './cli/port.ts';
-import { loadOptions, projectName } from './cli/project.ts';
-import { pullCommand, runCommand } from './cli/run-command.ts';
-import { scaleCommand } from './cli/scale.ts';
-import { stateCommands, withTimeout } from './cli/state.ts';
-import { statsCommand } from './cli/stats.ts';
-import { topCommand } from './cli/top.ts';
-import { createCommand, upCommand } from './cli/up-command.ts';
-import { versionCommand } from './cli/version.ts';
-import { waitCommand } from './cli/wait-command.ts';
+import { projectName } from './cli/project.ts';
 
-/** `addOthers` defines the commands of features that build on this one. */
-export function composeCommands(
-  program: Command,
-  addOthers?: (compose: Command, projectName: () => Promise<string>) => void,
-): void {
+/** Defines the commands of features that build on this one. */
+type AddOthers = (compose: Command, projectName: () => Promise<string>) => void;
+
+/** These take less time to run than the others take to load. */
+const QUICK_COMMANDS = new Map([
+  ['ps', async () => (await import('./cli/listings.ts')).psCommand],
+  ['logs', async () => (await import('./cli/logs.ts')).logsCommand],
+  ['exec', async () => (await import('./cli/exec.ts')).execCommand],
+]);
+
+const PROJECT_FLAG = /^(-f|--file|-p|--project-name|--project-directory|--profile|--env-file)$/;
+
+const afterProjectFlags = (args: readonly string[]): string =>
+  PROJECT_FLAG.test(args[0] ?? '') ? afterProjectFlags(args.slice(2)) : (args[0] ?? '');
+
+/** `args`: the arguments after `compose`. If they name a quick command, only that one is defined. */
+export async function loadComposeCommands(
+  args: readonly string[] = [],
+  loadOthers?: () => Promise<AddOthers>,
+): Promise<(program: Command) => void> {
+  const quick = await QUICK_COMMANDS.get(afterProjectFlags(args))?.();
+  if (quick) return (program) => defineCompose(program, quick);
+  const { allCommands } = await import('./cli/commands.ts');
+  const addOthers = await loadOthers?.();
+  return (program) => defineCompose(program, allCommands, addOthers);
+}
+
+function defineCompose(program: Command, addOwn: (compose: Command) => void, addOthers?: AddOthers): void {
   const compose = program
     .command('compose')
     .description('run a Compose project on the cluster')
@@ -33,28 +39,7 @@ export function composeCommands(
     .option('--project-directory <dir>', "where relative paths start; by default the first file's directory")
     .option('--profile <name>', 'enable a profile (repeatable)', collect, [])
     .option('--env-file <file>', 'variables to use instead of .env (repeatable)', collect, []);
-  upCommand(compose);
-  createCommand(compose);
-  downCommand(compose);
-  psCommand(compose);
-  logsCommand(compose);
-  execCommand(compose);
-  cpCommand(compose);
-  runCommand(compose);
-  pullCommand(compose);
-  stateCommands(compose);
-  scaleCommand(compose);
-  waitCommand(compose);
-  topCommand(compose);
-  statsCommand(compose);
-  imagesCommand(compose);
-  portCommand(compose);
-  lsCommand(compose);
-  configCommand(compose);
-  checkoutCommand(compose);
-  buildCommand(compose);
-  pushCommand(compose);
-  versionCommand(compose);
+  addOwn(compose);
   for (const command of compose.commands)
     command.addHelpText('after', examples(`task-org compose ${command.name()} ${EXAMPLES[command.name()] ?? 'web'}`));
   addOthers?.(compose, () => projectName(compose));
@@ -81,39 +66,3 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   config: '--format json',
   checkout: './shop',
 };
-
-function checkoutCommand(compose: Command): void {
-  const command = compose
-    .command('checkout <directory>')
-    .description('write the files that the cluster keeps of a project into a new folder')
-    .option('--revision <number>', 'an earlier revision', whole(1));
-  clientAction(command, async (client, directory: string, { revision }: { revision?: number }) =>
-    (await import('./cli/checkout.ts')).checkout(client, await projectName(compose), directory, revision),
-  );
-}
-
-function downCommand(compose: Command): void {
-  const command = withTimeout(compose.command('down [service...]'))
-    .description("stop and remove the file's services, or the named ones and their dependents; their data stays")
-    .option(
-      '-v, --volumes',
-      'also delete the volumes that the files name, with their backups, but no binds or external volumes; task-org restore --trash brings them back for 7 days',
-    )
-    .addOption(
-      new Option(
-        '--rmi <which>',
-        'also remove unused images from every machine; local: only those built without an image name',
-      ).choices(['local', 'all']),
-    )
-    .option(
-      '-y, --yes',
-      'do not ask before -v deletes volumes without backups, or with -p alone binds and external volumes, or if the stack came from another file',
-    )
-    .option(
-      '--remove-orphans',
-      'also remove services that are no longer in the file, or a stack that came from an unrelated file',
-    );
-  clientAction(command, async (client, services: string[], flags: DownFlags) =>
-    (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags, services),
-  );
-}

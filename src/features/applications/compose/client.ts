@@ -16,7 +16,7 @@ export async function applyCompose(
   text: string,
   { file, wait, waitTimeout, yes = false }: { file: string; wait?: boolean; waitTimeout: number; yes?: boolean },
 ): Promise<void> {
-  const [{ up }, { localOptions }] = await Promise.all([import('./cli/up.ts'), import('./cli/project.ts')]);
+  const [{ up }, { localOptions }] = await Promise.all([import('./cli/up.ts'), import('./cli/local-options.ts')]);
   await up(
     client,
     localOptions({ file: [file] }, { [file]: text }),

@@ -12,6 +12,8 @@ import { setProjectReplication } from './translate/replication.ts';
 import { type StackDraft, serviceMounts, translateProject } from './translate/stack.ts';
 import { projectValues } from './translate/values.ts';
 
+export { Diagnostics, unlessInvalid } from './loader/diagnostics.ts';
+export { parseEnvFile } from './loader/env-file.ts';
 export { taskNameOf } from './translate/names.ts';
 
 /** About what one request may hold as task documents. */

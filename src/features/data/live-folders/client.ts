@@ -205,5 +205,4 @@ export const removeOriginal = (client: ApiClient, directory: string): Promise<un
 export const unmountCommand = (directory: string): string => `task-org volume unmount ${quoteWord(directory)}`;
 export { requestFor } from './binds.ts';
 export { holdsDatabase, holdsSqliteWithoutWal } from './databases.ts';
-export { flushFolders, flushOrWarn } from './sync/client.ts';
 export { SMALL_FOLDER } from './sync/model.ts';

@@ -131,9 +131,6 @@ interface Use {
 /** In place of the digest of a bind whose directory is a live folder now. It keeps its deployed seed. */
 export const MOUNTED = 'mounted';
 
-/** Written into a project by `compose checkout`. It does not count as a change of a bind. */
-export const CHECKOUT_FILE = '.task-org.json';
-
 const isOff = (backup: ServiceMounts['backup']): boolean => backup === 'off' || backup === false;
 const contains = (dir: string, path: string): boolean => `${path}/`.startsWith(`${dir}/`);
 

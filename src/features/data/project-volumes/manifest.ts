@@ -5,7 +5,7 @@ import { basename, join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { bytesOfName, printableOf } from '#model/file-names.ts';
-import { CHECKOUT_FILE } from './document.ts';
+import { CHECKOUT_FILE } from '#model/compose-file-names.ts';
 
 export const MAX_ENTRIES = 200_000;
 export const DIRECTORY = 'directory';

@@ -7,7 +7,7 @@ import { absentDisks } from '#features/applications/adopt/eject/disks.ts';
 import { flushSetting } from '#features/applications/adopt/plan/flushing.ts';
 import { findOtherUsers } from '#features/applications/adopt/plan/other-users.ts';
 import { describeCrash } from '#features/applications/adopt/plan/risks.ts';
-import { localOptions } from '#features/applications/compose/cli/project.ts';
+import { localOptions } from '#features/applications/compose/cli/local-options.ts';
 import { loadProject } from '#features/applications/compose/loader/load-project.ts';
 import { holdsDatabase, holdsSqliteWithoutWal } from '#features/data/live-folders/client.ts';
 

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { down } from '#features/applications/compose/cli/down.ts';
-import { localOptions } from '#features/applications/compose/cli/project.ts';
+import { localOptions } from '#features/applications/compose/cli/local-options.ts';
 import { NO_MASTER_CODES, TaskOrgError } from '#model/errors.ts';
 
 it('down waits for a master, and reports any other error at once', async () => {

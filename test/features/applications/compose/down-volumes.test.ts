@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { createState } from '#core/state/snapshot.ts';
 import { namedData } from '#features/applications/compose/cli/down-volumes.ts';
-import { localOptions } from '#features/applications/compose/cli/project.ts';
+import { localOptions } from '#features/applications/compose/cli/local-options.ts';
 import { stacks } from '#features/applications/compose/model.ts';
 import { fateOf, selectNamedData } from '#features/applications/compose/service/named-data.ts';
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { checkout } from '#features/applications/compose/cli/checkout.ts';
 import { captureProject } from '#features/applications/compose/cli/kept-files.ts';
-import { localOptions } from '#features/applications/compose/cli/project.ts';
+import { localOptions } from '#features/applications/compose/cli/local-options.ts';
 import type { StoredProject } from '#features/applications/compose/files-schemas.ts';
 import { type LoadOptions, loadProject } from '#features/applications/compose/loader/load-project.ts';
 import { storedOptions } from '#features/applications/compose/stored-project.ts';

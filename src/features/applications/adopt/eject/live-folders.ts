@@ -1,6 +1,7 @@
 import { LIVE_FOLDER_TYPE, readMounts } from '#adapters/host/mounts.ts';
 import type { ApiClient } from '#client/api-client.ts';
-import { flushFolders, giveBack, makeLive, mountedHere, mountFolder } from '#features/data/live-folders/client.ts';
+import { flushFolders } from '#terminal/flush-folders.ts';
+import { giveBack, makeLive, mountedHere, mountFolder } from '#features/data/live-folders/client.ts';
 import type { MountRequest } from '#features/data/live-folders/model.ts';
 
 // Docker needs ordinary directories. A stack's folders stay live during the copy, and are live again if it stays in the cluster.

@@ -6,7 +6,7 @@ import { isRoot } from '#client/local-peer.ts';
 import { importCandidates, isMachinePath } from '#model/bind-imports.ts';
 import { bindGrants, isWithin, missingGrants } from '#model/host-access.ts';
 import { overlaps, usesPath } from '#model/host-paths.ts';
-import { asksForBackup } from '#model/task-document-backup.ts';
+import { asksForBackup } from '#model/task-document-words.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { mayHangAt, readAllowLists } from '#features/applications/host-access/client.ts';
 import { realDirectory } from '#features/data/live-folders/client.ts';

@@ -5,13 +5,8 @@ import { shortList } from '#model/short-list.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
-import {
-  flushFolders,
-  flushOrWarn,
-  mountedHere,
-  realDirectory,
-  unmountFolder,
-} from '#features/data/live-folders/client.ts';
+import { flushFolders, flushOrWarn } from '#terminal/flush-folders.ts';
+import { mountedHere, realDirectory, unmountFolder } from '#features/data/live-folders/client.ts';
 import { locate, removeProjectFiles } from '#features/data/project-volumes/client.ts';
 import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';

@@ -5,7 +5,7 @@ import { hasContainerName } from '#model/container-name.ts';
 import type { TaskDetail } from '#services/api/schemas.ts';
 import { clientAction, collect, whole } from '#terminal/command.ts';
 import { type ExecFlags, execInTask } from '#terminal/exec.ts';
-import { flushOrWarn } from '#features/data/live-folders/client.ts';
+import { flushOrWarn } from '#terminal/flush-folders.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { ServiceView } from '../schemas.ts';
 import { fetchServices, loadOptions, unlessInvalid } from './project.ts';

@@ -1,8 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
-import { formatEndpoint } from '#model/endpoint.ts';
+import { formatEndpoint, onlyOn } from '#model/endpoint.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
-import { onlyOn } from '#model/task-sites.ts';
 import { summarizeReplication } from '#features/data/replication/text.ts';
 import type { SlotView } from '#services/api/schemas.ts';
 import { clientAction, collect, listOptions, wideOption } from '#terminal/command.ts';
@@ -86,10 +85,11 @@ async function listTasks(
   const oneOffs = (withOneOffs ? (stack?.oneOffs ?? []) : []).filter(
     ({ service }) => names.length === 0 || names.includes(service),
   );
+  if (names.length === 0) return [...(stack?.tasks.filter(({ service }) => service) ?? []), ...oneOffs];
   const isDeployed = (name: string): boolean => stack?.tasks.some(({ service }) => service === name) === true;
   const others = names.filter((name) => isDeployed(name) || !oneOffs.some(({ service }) => service === name));
   const chosen =
-    names.length > 0 && others.length === 0
+    others.length === 0
       ? undefined
       : await (await import('./other-file.ts')).deployedAmong(client, await loadOptions(compose), others);
   return [...(chosen === undefined ? [] : await listServices(client, compose, chosen)), ...oneOffs];

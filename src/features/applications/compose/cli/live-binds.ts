@@ -5,6 +5,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { isRoot } from '#client/local-peer.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
+import { flushFolders } from '#terminal/flush-folders.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import * as folders from '#features/data/live-folders/client.ts';
 import { projectVolumes } from '#features/data/project-volumes/client.ts';
@@ -142,12 +143,12 @@ export async function planLiveBinds(
   return {
     beforeDeployment: async () => {
       // A folder that cannot be reached now may be repaired by this very deployment.
-      if (listed.some((one) => one.stack === stack)) await folders.flushFolders(client, { stack }).catch(() => {});
+      if (listed.some((one) => one.stack === stack)) await flushFolders(client, { stack }).catch(() => {});
       for (const directory of released) await folders.unmountFolder(client, directory);
     },
     afterDeployment: async (undelivered, copiedAt) => {
       for (const step of steps) await step(undelivered, copiedAt);
-      if (steps.length > 0) await folders.flushFolders(client, { stack, fill: true });
+      if (steps.length > 0) await flushFolders(client, { stack, fill: true });
     },
     afterUnfinished: async (undelivered, copiedAt) => {
       for (const step of steps)

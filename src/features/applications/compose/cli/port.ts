@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
-import { onlyOn } from '#model/task-sites.ts';
+import { onlyOn } from '#model/endpoint.ts';
 import { clientAction, whole } from '#terminal/command.ts';
 import { note, print } from '#terminal/output.ts';
 import { listServices, type Replica, runningReplicas } from './replicas.ts';

@@ -1,16 +1,14 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
-import { Type } from 'typebox';
 import { readInput, readTextFile } from '#adapters/host/text-file.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { queryString } from '#client/query-string.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
-import { parseJson } from '#model/json.ts';
-import { checker } from '#model/record-schemas.ts';
+import { CHECKOUT_FILE } from '#model/compose-file-names.ts';
 import { didYouMean } from '#model/suggest.ts';
-import { CHECKOUT_FILE } from '#features/data/project-volumes/document.ts';
-import { type Permissions, ProjectSettings, type ProjectView } from '../files-schemas.ts';
+import type { Permissions, ProjectSettings, ProjectView } from '../files-schemas.ts';
+import { unlessInvalid } from '../loader/diagnostics.ts';
 import {
   discoverFiles,
   findProjectName,
@@ -20,7 +18,7 @@ import {
 } from '../loader/load-project.ts';
 import type { ServiceView, StackDetail, StackView } from '../schemas.ts';
 
-interface ProjectFlags {
+export interface ProjectFlags {
   readonly file: readonly string[];
   readonly projectName?: string;
   readonly projectDirectory?: string;
@@ -42,9 +40,9 @@ function permissionsInCheckout(directory: string, { permissions }: ProjectSettin
 }
 
 /** `texts`: files that were read already. Each file is read once, because it may be a pipe. */
-export function localOptions(flags: ProjectFlags, texts: Readonly<Record<string, string>> = {}): LoadOptions {
+export function folderOptions(flags: ProjectFlags, texts: Readonly<Record<string, string>> = {}): LoadOptions {
   const cache = new Map(Object.entries(texts).map(([path, text]) => [resolve(path), text]));
-  return withCheckout({
+  return {
     cwd: process.cwd(),
     environment: process.env,
     files: flags.file,
@@ -58,7 +56,7 @@ export function localOptions(flags: ProjectFlags, texts: Readonly<Record<string,
       if (!cache.has(path) && existsSync(path) && !statSync(path).isDirectory()) cache.set(path, readTextFile(path));
       return cache.get(path);
     },
-  });
+  };
 }
 
 /** These differ between shells by themselves, and often end up in paths. */
@@ -70,23 +68,24 @@ const withShell = (stored: Readonly<Record<string, string>>): LoadOptions['envir
   ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !(name in stored && AMBIENT.test(name)))),
 });
 
-/** In a folder that `checkout` wrote, the stack's name and options are the defaults. */
-function withCheckout(options: LoadOptions): LoadOptions {
-  const { files = [], envFiles = [], profiles = [], readFile } = options;
+/** The project's folder, if `checkout` wrote it. */
+export function findCheckout(options: LoadOptions): string | undefined {
+  const { files = [], readFile } = options;
   const start = resolve(options.directory ?? dirname(files[0] ?? '.'));
   const hasSettings = (directory: string): boolean => existsSync(join(directory, CHECKOUT_FILE));
   const isNamed = files.length > 0 || options.directory !== undefined;
   const above = () => (isNamed ? undefined : unlessInvalid(() => dirname(discoverFiles(start, readFile)[0] ?? start)));
   const directory = hasSettings(start) ? start : above();
-  if (directory === undefined || !hasSettings(directory)) return options;
-  const path = join(directory, CHECKOUT_FILE);
-  const schema = Type.Object({ ...ProjectSettings.properties, name: Type.String() });
-  const read = checker(schema)(parseJson(readTextFile(path)));
-  if (!read.ok)
-    throw new TaskOrgError('invalid_input', `${path} is damaged: ${read.error}`, {
-      hint: 'run task-org compose checkout again',
-    });
-  const settings = read.value as ProjectSettings & { name: string };
+  return directory !== undefined && hasSettings(directory) ? directory : undefined;
+}
+
+/** In a folder that `checkout` wrote, the stack's name and options are the defaults. */
+export function withCheckout(
+  options: LoadOptions,
+  directory: string,
+  settings: ProjectSettings & { name: string },
+): LoadOptions {
+  const { files = [], envFiles = [], profiles = [] } = options;
   const environment = withShell({ ...settings.variables, COMPOSE_PROJECT_NAME: settings.name });
   // Another stack must not get this one's host paths.
   const isOther = (options.name || environment.COMPOSE_PROJECT_NAME) !== settings.name;
@@ -106,7 +105,14 @@ let standardInput: Promise<string> | undefined;
 
 export async function loadOptions(compose: Command): Promise<LoadOptions> {
   const flags = compose.opts<ProjectFlags>();
-  return localOptions(flags, flags.file.includes('-') ? { '-': await (standardInput ??= readInput('-')) } : {});
+  const options = folderOptions(
+    flags,
+    flags.file.includes('-') ? { '-': await (standardInput ??= readInput('-')) } : {},
+  );
+  const directory = findCheckout(options);
+  if (directory === undefined) return options;
+  // Loading the schemas would take as long as the rest of `ps`.
+  return withCheckout(options, directory, (await import('./checkout-settings.ts')).readSettings(directory));
 }
 
 /** With `-p` alone, where no Compose file is found: the files that the cluster has. */
@@ -128,15 +134,7 @@ export async function optionsOrStored(compose: Command, connect: () => ApiClient
   };
 }
 
-/** Undefined if the files are missing or have mistakes, for commands that have to work without them. */
-export function unlessInvalid<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch (error) {
-    if (error instanceof TaskOrgError) return undefined;
-    throw error;
-  }
-}
+export { unlessInvalid };
 
 export const projectName = async (compose: Command): Promise<string> => findProjectName(await loadOptions(compose));
 export const stackRoute = (name: string): string => `/v1/stacks/${encodeURIComponent(name)}`;

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { clientAction, collect } from '#terminal/command.ts';
-import { flushOrWarn } from '#features/data/live-folders/client.ts';
+import { flushOrWarn } from '#terminal/flush-folders.ts';
 import { findProjectName } from '../loader/load-project.ts';
 import { loadOptions, optionsOrStored } from './project.ts';
 import type { PullFlags } from './pull.ts';

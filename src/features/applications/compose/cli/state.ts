@@ -6,7 +6,7 @@ import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
-import { flushFolders, flushOrWarn } from '#features/data/live-folders/client.ts';
+import { flushFolders, flushOrWarn } from '#terminal/flush-folders.ts';
 import { findProjectName } from '../loader/load-project.ts';
 import type { StackRemoval } from '../service/lifecycle-schemas.ts';
 import { isCopyStack, loadOptions, projectName, stackRoute } from './project.ts';

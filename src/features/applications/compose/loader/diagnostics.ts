@@ -136,3 +136,13 @@ export class Diagnostics {
       });
   }
 }
+
+/** Undefined if the files are missing or have mistakes, for commands that have to work without them. */
+export function unlessInvalid<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof TaskOrgError) return undefined;
+    throw error;
+  }
+}

@@ -1,4 +1,4 @@
-import { asksForBackup } from '#model/task-document-backup.ts';
+import { asksForBackup } from '#model/task-document-words.ts';
 import type { Service } from './file-schema.ts';
 
 /** Whether a project's `replication` reaches the service: it has data, and has not said that it may be lost. */

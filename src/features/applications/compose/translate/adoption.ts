@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import type { AdoptionChoices } from '#core/state/adoptions.ts';
 import { isWithin } from '#model/host-access.ts';
 import { isRecord } from '#model/schema-check.ts';
-import { asksForBackup } from '#model/task-document-backup.ts';
+import { asksForBackup } from '#model/task-document-words.ts';
 import type { LoadOptions, Project } from '../loader/load-project.ts';
 import { declaredKind } from '../loader/mount-kinds.ts';
 

@@ -1,7 +1,7 @@
 import { resolve, dirname, relative } from 'node:path';
 import { isWithin } from '#model/host-access.ts';
 import { isDataPath } from '#model/host-paths.ts';
-import { asksForBackup } from '#model/task-document-backup.ts';
+import { asksForBackup } from '#model/task-document-words.ts';
 import { bindVolume } from '#features/data/project-volumes/document.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';

@@ -1,5 +1,5 @@
 import { writtenDataBinds } from '#model/host-path-backups.ts';
-import { asksForBackup } from '#model/task-document-backup.ts';
+import { asksForBackup } from '#model/task-document-words.ts';
 import { mayHoldData, pinningHostPaths, writtenHostPaths } from '#model/host-access.ts';
 import { sharedMounts } from '#model/shares.ts';
 import { parseTaskDocument } from '#model/task-document.ts';

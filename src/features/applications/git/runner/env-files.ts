@@ -1,8 +1,6 @@
-import { loadProjectTools } from '#features/applications/compose/client.ts';
+import { Diagnostics, parseEnvFile, unlessInvalid } from '#features/applications/compose/document.ts';
 
 // A file of variables may be partly in git and partly in the cluster. The stored file then has the cluster's part first.
-
-const { Diagnostics, parseEnvFile, unlessInvalid } = await loadProjectTools();
 
 const MARKER = '# The lines above are only in the cluster. The lines below come from git.\n';
 

@@ -1,7 +1,13 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { ignoreNotFound, toTaskOrgError } from '#model/errors.ts';
-import { printWarnings } from '#terminal/output.ts';
-import type { FlushRequest } from './model.ts';
+import { printWarnings } from './output.ts';
+
+/** The body of `POST /v1/live-folders/flush`. */
+interface FlushRequest {
+  readonly stack?: string;
+  readonly task?: string;
+  readonly fill?: boolean;
+}
 
 /**
  * Waits until the synchronized folders of a stack, or of a task's stack, agree with their volumes. Throws if one cannot.
