@@ -14,6 +14,7 @@ import { benchDetect } from './detect.ts';
 import { benchDns } from './dns.ts';
 import { benchDomains } from './domains.ts';
 import { benchElect } from './elect.ts';
+import { benchEveryday, EVERYDAY_PARTS } from './everyday.ts';
 import { benchExclusive } from './exclusive.ts';
 import { benchFootprint } from './footprint.ts';
 import { benchHome, HOME_PARTS } from './home.ts';
@@ -206,6 +207,16 @@ export const BENCHES: ReadonlyMap<
       about: 'the example application: up, unchanged up and a power cut (against docker-compose)',
       run: benchCompose,
       trials: 3,
+    },
+  ],
+  [
+    'everyday',
+    {
+      about:
+        "up, ps, logs, exec, restart and down (against docker-compose), a small volume's size; a commit with --parts commit",
+      run: benchEveryday,
+      trials: 5,
+      parts: EVERYDAY_PARTS,
     },
   ],
   [
