@@ -54,6 +54,7 @@ import { createNetworkService, createReachabilityService } from './network/servi
 import { createSiteService } from './network/sites/service.ts';
 import { targets } from './data/offsite/model.ts';
 import { createLiveRestoreService, createOffsiteService } from './data/offsite/service.ts';
+import { createSlownessService } from './monitoring/slowness/service.ts';
 import { createOutageService } from './monitoring/outages/service.ts';
 import { createWebPageService } from './monitoring/web-page/service.ts';
 import { createJoinCodeService } from './cluster/join-codes/service.ts';
@@ -197,6 +198,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       },
     }),
     createWhatIfService(ctx),
+    createSlownessService(ctx, replication.readVolume),
     createKeyRotationService(),
     createTrashService(),
     createTieBreakerService(ctx),

@@ -25,6 +25,8 @@ export interface ViewHook<Report = unknown> {
   taskFields?(): TaskFields | undefined;
   /** `rejections`: of the master's last attempt to place the task. */
   whyFields?(task: TaskRecord, rejections: Rejections, report?: Report): Partial<WhyView>;
+  /** The fields of `why` that have to be measured first. It may ask other machines. */
+  measureWhy?(task: TaskRecord): Promise<Partial<WhyView>>;
   /** Of the task list, the cluster's status and the page's updates. */
   problemFields?(): ProblemFields;
   /** The servers that the feature needs when a machine fails. */
@@ -75,6 +77,10 @@ export class FeatureViews {
 
   whyFields(task: TaskRecord, rejections: Rejections): Partial<WhyView> {
     return merged(this.#hooks.map((hook, i) => hook.whyFields?.(task, rejections, this.#reports[i])));
+  }
+
+  async measureWhy(task: TaskRecord): Promise<Partial<WhyView>> {
+    return merged(await Promise.all(this.#hooks.map((hook) => hook.measureWhy?.(task))));
   }
 
   problemFields(): ProblemFields {

@@ -277,11 +277,12 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
 
   app.get(
     '/tasks/:task/why',
-    route('viewer', 'The recorded decisions, and why it waits', WhyView, { params: TaskParam }),
+    route('viewer', 'The recorded decisions, and why it waits or is slow', WhyView, { params: TaskParam }),
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const [l, lastOutput] = await Promise.all([
+      const [l, measured, lastOutput] = await Promise.all([
         lookAtOne(task),
+        ctx.views.measureWhy(task),
         ctx.logs.lastOutput({ taskId: task.id }, AbortSignal.timeout(QUOTE_TIMEOUT_MS)),
       ]);
       const view = viewTask(l, task);
@@ -307,6 +308,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
         ...(view.data?.error && { backup: view.data.error }),
         ...(view.hostPathBackups && { hostPathBackups: view.hostPathBackups }),
         ...l.views.whyFields(task, l.waiting.get(task.id)?.rejections ?? []),
+        ...measured,
         decisions: viewDecisions(peer, task),
         ...(lastOutput && { lastOutput }),
       };

@@ -3,6 +3,7 @@ import type { EndCause, MoveCause, ReplicaCause } from '#model/cause.ts';
 import { LastOutput } from '#model/last-output.ts';
 import { OffsiteCopyView } from '#model/offsite-views.ts';
 import { OUTAGE_PHASES } from '#model/outage.ts';
+import { Slowness } from '#model/slowness.ts';
 import {
   MACHINE_LOSS_FIELDS,
   Nullable,
@@ -356,13 +357,12 @@ export const WhyView = Type.Object({
     Type.Array(Type.String(), { description: 'machine: cause and remedy of a fault that affects it' }),
   ),
   failoverWaits: Type.Optional(Type.Array(FailoverWaitView)),
-  noMajority: Type.Optional(
-    Type.String({ description: 'why this peer has no majority, and what follows for the task' }),
-  ),
+  noMajority: Type.Optional(Type.String({ description: 'why this peer has no majority, and the effect on the task' })),
   ...BACKUP_REASONS,
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
   git: Type.Optional(Type.Array(Type.String(), { description: "its stack's commit, and what waits or has failed" })),
   ...SHARE_FIELDS,
+  slowness: Type.Optional(Slowness),
   decisions: Type.Array(DecisionView),
   lastOutput: Type.Optional(LastOutput),
 });

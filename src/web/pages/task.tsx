@@ -1,4 +1,5 @@
 import { describeRecovery } from '#services/api/outage-text.ts';
+import { describeSlowness } from '#features/monitoring/slowness/text.ts';
 import type { SlotView, TaskDetail, TaskView, WhyView } from '#services/api/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
 import { CopyNotice } from '../components/copy-notice.tsx';
@@ -106,10 +107,11 @@ function Why({ task }: Props) {
   return (
     <Card title="Decisions, newest first">
       <Loaded query={query}>
-        {({ rejections, replication, decisions, lastOutput }) => (
+        {({ rejections, replication, slowness, decisions, lastOutput }) => (
           <>
             {rejections.length > 0 && <Notice>{rejections.join('\n')}</Notice>}
             {replication && <Notice tone="plain">{replication.join('\n')}</Notice>}
+            {slowness && <Notice tone="plain">{describeSlowness(slowness, task.slots.length > 1).join('\n')}</Notice>}
             {lastOutput && (
               <Notice tone="plain">
                 {`Last output on ${lastOutput.node}, before it ${lastOutput.ending}:\n${lastOutput.lines.join('\n')}`}

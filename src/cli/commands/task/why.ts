@@ -7,6 +7,7 @@ import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { Explanation } from '#terminal/explanation.ts';
 import { printLastOutput } from '#terminal/log-output.ts';
 import { print, time } from '#terminal/output.ts';
+import { describeSlowness } from '#features/monitoring/slowness/text.ts';
 import { briefState } from '#features/monitoring/status/text.ts';
 
 /** Undefined if there is nothing of that name. A name that no job can have is invalid input to the routes of jobs. */
@@ -29,7 +30,7 @@ function groupByReason(rejections: readonly string[]): string[] {
 export function whyCommand(program: Command): void {
   const command = program
     .command('why <task>')
-    .description("explain a task's placement, restarts and failovers, or a job's result")
+    .description("explain a task's placement, restarts, failovers and slowness, or a job's result")
     .addOption(formatOption('table (plain text), or json'));
   command.addHelpText('after', examples('task-org why web', 'task-org why web --format json'));
   clientAction(command, async (client, task: string, options: { format?: string }) => {
@@ -65,6 +66,7 @@ export function whyCommand(program: Command): void {
     for (const one of why.hostPathBackups ?? []) out.detail('host path: ', describeHostPath(why.name, one));
     for (const line of why.replication ?? []) out.detail('', line);
     for (const line of why.git ?? []) out.detail('git: ', line);
+    if (why.slowness) for (const line of describeSlowness(why.slowness, (view?.slots.length ?? 1) > 1)) print(line);
     for (const d of why.decisions) {
       // The reason of an acceptance says all that its entry would.
       if (out.isBrief && d.what === 'accepted') {

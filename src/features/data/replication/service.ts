@@ -4,6 +4,7 @@ import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import { VOLUME_SERVER_FAULT } from '#model/machine-faults.ts';
+import { hasSlowFlushes, type VolumeReadings } from '#model/slowness.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
 import type { ApiContext } from '#services/api/context.ts';
@@ -16,7 +17,7 @@ import { volumeRoutes } from './routes/volumes.ts';
 import type { RestingVolume } from './service/at-rest.ts';
 import { Converter } from './service/converter.ts';
 import { protectBeforeFirstStart } from './service/first-start.ts';
-import { fsyncCostWarnings, METHOD_SLOWEST, slowestPath } from './service/fsync-cost.ts';
+import { fsyncCostWarnings, METHOD_SLOWEST, pingHolders, slowestPath } from './service/fsync-cost.ts';
 import { inSyncTarget } from './service/move-target.ts';
 import type { RunningReplication } from './service/running.ts';
 import type { ServerLink } from './service/server-link.ts';
@@ -33,6 +34,8 @@ export interface ReplicationService extends FeatureService, Pick<ApiContext, 'in
   withActiveRoot(owner: DesiredReplica): DesiredReplica;
   /** If the data set is a volume that is mounted here, resolves once its in-sync copies have all earlier writes. */
   flush(set: DataSetId, signal: AbortSignal): Promise<void>;
+  /** For `why`. Undefined unless the volume is mounted here. */
+  readVolume(set: DataSetId): Promise<VolumeReadings | undefined>;
   /** Keeps a volume mounted here until `signal` aborts, also if its task stops. Returns its data directory, or throws busy. */
   keepMounted(set: DataSetId, signal: AbortSignal): Promise<string>;
   /** Gives a volume whose task does not run to a live folder of `stack`, until `signal` aborts. This machine must be a member. */
@@ -129,6 +132,11 @@ export function createReplicationService(
     flush: async (set, signal) => {
       if (volumes.link?.mounts.some((mount) => mount.set === set))
         await runProgram(['sync', '-f', dataRootOf(ctx.dataDir, set)], { signal });
+    },
+    readVolume: async (set) => {
+      if (!volumes.link?.mounts.some((mount) => mount.set === set)) return undefined;
+      const times = await volumes.link.call('times', { set });
+      return { ...times, pings: hasSlowFlushes(times) ? await pingHolders(network) : [] };
     },
     keepMounted: async (set, signal) => (await running()).keepMounted(set, signal),
     openAtRest: async (...args) => await (await running()).atRest.open(...args),

@@ -4,6 +4,7 @@ import { encodeCbor, readMessage } from '#model/cbor.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker, Str } from '#model/record-schemas.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { unlessAborted } from '#model/unless-aborted.ts';
 import type { Transport } from '#ports/transport.ts';
 import { copyHolders } from './warnings.ts';
 
@@ -16,6 +17,8 @@ const SLOW_MS = 5;
 const MAX_MACHINES = 16;
 /** The best of several pings counts, so that a busy agent is not taken for a slow network. */
 const PINGS = { count: 8, withinMs: 1500 };
+/** The same for `why`, which must answer soon. */
+const QUICK_PINGS = { count: 3, withinMs: 700 };
 const ASK_MS = 4000;
 
 interface Dependencies {
@@ -32,6 +35,19 @@ const reachableHolders = ({ peer, transport }: Dependencies): NodeId[] =>
   copyHolders(peer)
     .filter((node) => node === peer.self || transport.pathOf(node) !== undefined)
     .slice(0, MAX_MACHINES);
+
+/** The round trips to the other machines that can hold a copy, without those that do not answer in time. */
+export async function pingHolders(deps: Dependencies): Promise<{ node: NodeId; ms: number }[]> {
+  const signal = AbortSignal.timeout(QUICK_PINGS.withinMs);
+  const measure = async (node: NodeId) => {
+    let ms = Number.POSITIVE_INFINITY;
+    for (let i = 0; i < QUICK_PINGS.count && !signal.aborted; i++)
+      ms = Math.min(ms, (await unlessAborted(deps.transport.roundTripMs(node), signal).catch(() => undefined)) ?? ms);
+    return Number.isFinite(ms) ? [{ node, ms }] : [];
+  };
+  const others = reachableHolders(deps).filter((node) => node !== deps.peer.self);
+  return (await Promise.all(others.map(measure))).flat();
+}
 
 /** The answer to `METHOD_SLOWEST`: a list of one path, or none if all are fast. */
 export async function slowestPath(deps: Dependencies): Promise<Uint8Array> {
