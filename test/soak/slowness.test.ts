@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -88,12 +88,14 @@ async function throttleDisk(host: number, unit: 'iops' | 'bps', rate: number): P
 describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout: 4 * WAIT_MS }, () => {
   beforeAll(async () => {
     mkdirSync(project, { recursive: true });
+    cluster.fleet.hasDefaults = true;
     await lab.up();
     await Promise.all([cluster.form(), ...HOSTS.map((host) => lab.loadImage(host, busyboxImage()))]);
   }, 4 * WAIT_MS);
   afterAll(async () => {
     cluster.close();
     await lab.down();
+    rmSync(project, { recursive: true });
   }, 2 * WAIT_MS);
 
   test("a copy's slow disk, and the resync that replaces the copy", async () => {
@@ -101,7 +103,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
     const primary = await up('disk', `${fill}; touch /tmp/full; ${COMMIT}`, { volumes: ['data:/data'] });
     const inSync = async () => (await slotOf('disk-app'))?.replication?.inSync ?? [];
     await expect.poll(inSync, WAIT).toHaveLength(2);
-    await sh('task-org exec disk-app -- sh -c "until [ -e /tmp/full ]; do sleep 0.2; done"');
+    await sh('task-org exec disk-app sh -c "until [ -e /tmp/full ]; do sleep 0.2; done"');
     const slow = hostNamed((await inSync()).find((name) => name !== nodeName(primary)));
     const spare = HOSTS.find((host) => host !== primary && host !== slow) ?? expect.unreachable();
     await throttleDisk(slow, 'iops', 40);
@@ -113,12 +115,17 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
     );
 
     const lift = await throttleDisk(spare, 'bps', 4e6);
+    onTestFinished(async () => void (await sh(`task-org node undrain ${nodeName(slow)}`)));
     await sh(next);
     const resync = await found('disk-app', 'resync', { node: nodeName(spare) });
     expect(await sh(`${resync.next}`)).toContain('disk-app');
     lift();
     await expect.poll(async () => (await inSync()).sort(), WAIT).toEqual([primary, spare].map(nodeName).sort());
-    await sh(`task-org node undrain ${nodeName(slow)}`);
+
+    await throttleDisk(spare, 'iops', 40);
+    const convert = 'task-org volume convert disk-app --to none';
+    await found('disk-app', 'flush', { node: nodeName(spare), next: convert });
+    await sh(convert);
   });
 
   test('its CPU limit', async () => {
