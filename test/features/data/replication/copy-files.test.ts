@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { cpSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test, vi } from 'vitest';
@@ -64,6 +64,28 @@ describe.skipIf(lacks('linux'))('the files of a copy', () => {
     const { damaged, found, files } = await damagedIn(copy.dir);
     expect([damaged, found]).toEqual([[], Buffer.concat([Buffer.alloc(4096), data, Buffer.alloc(4096)])]);
     expect([files.header, [...files.marks]]).toEqual([HEADER, [[0, 4]]]);
+  });
+
+  test('take no room for the zeros around the data of a resynced piece, unless they replace other data', async () => {
+    const { dir, files, path } = await written();
+    const { pieceBytes } = GEOMETRY;
+    const piece = Buffer.alloc(pieceBytes);
+    piece.set(data, 10 * 4096);
+    const resync = (offset: number) =>
+      files.write({ offset, length: pieceBytes, period: 6, data: piece, isPiece: true });
+    await files.saveMarks([[0, 6]]);
+    files.marks.set(0, 6);
+    const before = statSync(path('image')).blocks;
+    resync(pieceBytes);
+    expect((statSync(path('image')).blocks - before) * 512).toBeLessThan(pieceBytes / 2);
+    resync(0);
+    await files.sync({ ...HEADER, period: 7, checkpoint: 7 });
+    files.close();
+    const reopened = await open(dir);
+    const found = Buffer.alloc(2 * pieceBytes, 1);
+    expect(await reopened.image.read(found, 0)).toEqual([]);
+    reopened.close();
+    expect(found.equals(Buffer.concat([piece, piece]))).toBe(true);
   });
 
   test('name the damaged blocks of a read, also where zeros belong', async () => {

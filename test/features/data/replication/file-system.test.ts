@@ -1,9 +1,11 @@
 import { execFileSync } from 'node:child_process';
-import { statSync, truncateSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { GEOMETRY } from '#features/data/replication/core/messages.ts';
 import { format, grow, shouldGrow, usageOf } from '#features/data/replication/server/file-system.ts';
 import { MAX_VOLUME_BYTES, SIZE_SLACK_BYTES } from '#model/task-replication.ts';
+import { dataAfter } from '#storage/snapshots/system-calls.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { temporaryDirectory } from '#test/features/monitoring/logs/bed.ts';
 
@@ -46,6 +48,18 @@ describe.skipIf(lacks('volumes'))("a volume's file system", () => {
       expect(statSync(image).blocks * 512).toBeLessThan(8 * MIB);
     },
   );
+
+  test('of 256 GiB begins with few written extents, since every copy marks and compares each', async () => {
+    const image = device();
+    await format(image, 256_000 * MIB);
+    const fd = openSync(image, 'r');
+    const extents = new Set<number>();
+    for (let data = dataAfter(fd, 0); data !== undefined; data = dataAfter(fd, data.end))
+      extents.add(Math.floor(data.start / GEOMETRY.extentBytes));
+    closeSync(fd);
+    expect(extents.size).toBeGreaterThan(1);
+    expect(extents.size).toBeLessThan(30);
+  });
 
   test('has room for a million small files once the smallest size has been raised', async () => {
     const image = device();

@@ -1,5 +1,5 @@
 import { hash, randomUUID } from 'node:crypto';
-import { read } from 'node:fs';
+import { fstatSync, ftruncateSync, read } from 'node:fs';
 import { promisify } from 'node:util';
 import { dataAfter, punchHole } from '#storage/snapshots/system-calls.ts';
 import { BLOCK_BYTES, type Digest, GEOMETRY, type Range, type Write } from '../core/messages.ts';
@@ -63,9 +63,22 @@ export class CopyImage {
     // Reads both ends' tables while they can still be rebuilt from the blocks.
     for (const block of [first, first + blocks - 1]) this.#tables.get(block);
     if (data === undefined) punchHole(this.#fd, offset, length);
+    else if (isPiece && this.#isHole(offset / pieceBytes)) this.#fillHole(data, offset);
     else writeAll(this.#fd, data, offset);
     this.#tables.set(first, blocks, checksums ?? (data && checksumsOf(data)));
     if (isPiece) this.#clear(offset / pieceBytes);
+  }
+
+  /** Leaves out the blocks of zeros at both ends, so that a copy is as sparse as its primary. The file still reaches the piece's end. */
+  #fillHole(data: Uint8Array, offset: number): void {
+    const isZero = (block: number): boolean => blockOf(ZEROS, 0).equals(blockOf(data, block));
+    let first = 0;
+    let end = PIECE_BLOCKS;
+    while (first < end && isZero(first)) first++;
+    while (end > first && isZero(end - 1)) end--;
+    writeAll(this.#fd, data.subarray(first * BLOCK_BYTES, end * BLOCK_BYTES), offset + first * BLOCK_BYTES);
+    if (end < PIECE_BLOCKS && fstatSync(this.#fd).size < offset + pieceBytes)
+      ftruncateSync(this.#fd, offset + pieceBytes);
   }
 
   /** Resolves with the blocks that are damaged. Their bytes in `into` must not be used. */

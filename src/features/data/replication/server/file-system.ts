@@ -37,6 +37,11 @@ const JOURNALS = [
   [0, 4],
 ] as const;
 /**
+ * The groups whose bitmaps and inode tables lie together. With the default of 16, formatting a volume of 256 GiB writes to 150 extents,
+ * and each costs a durable mark and a comparison on every copy. With this number it writes to 25.
+ */
+const FLEX_GROUPS = 256;
+/**
  * The device is marked to be released with its last user, and held open until standard input ends. Without the `stat`, most kernels
  * do not ask for the file's size, and make a device of size zero.
  */
@@ -113,7 +118,18 @@ export async function format(device: string, bytes: number): Promise<void> {
   const journal = ['-J', `size=${JOURNALS.find(([mib]) => bytes >= mib * 1024 ** 2)?.[1]}`];
   const blocks = blocksFor(bytes, GROUP_INODES);
   const inodes = ['-I', String(INODE_BYTES), '-N', String(groupsOf(blocks) * GROUP_INODES)];
-  const layout = ['-b', String(BLOCK_BYTES), ...inodes, '-m', '0', '-O', FEATURES, ...journal];
+  const layout = [
+    '-b',
+    String(BLOCK_BYTES),
+    ...inodes,
+    '-G',
+    String(FLEX_GROUPS),
+    '-m',
+    '0',
+    '-O',
+    FEATURES,
+    ...journal,
+  ];
   const lazy = ['-E', 'nodiscard,lazy_itable_init=1,lazy_journal_init=1'];
   await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, String(blocks)]);
 }
