@@ -2,14 +2,21 @@ import type { ClusterView } from '#core/master/cluster-view.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { replicatedVolumes, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import type { DataSetId } from '#model/backups.ts';
+import { type DataSetId, dataSetOf } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isAffected } from '#model/machine-faults.ts';
+import type { TaskRecord } from '#model/records.ts';
 import { hashText, rendezvousScore } from '#model/rendezvous.ts';
 import type { ReplicationPolicy } from '#model/task-replication.ts';
 import type { CopyPlan } from './primary-state.ts';
 
 // Chooses the machines that should hold a volume's other copies. The primary decides this alone: a poor choice costs a resync, not data.
+
+interface Sibling extends Pick<VolumeRecord, 'primary' | 'inSync'> {
+  readonly set: string;
+  readonly choosesFirst: boolean;
+  readonly isAwaited: boolean;
+}
 
 export interface PlanInput {
   readonly view: ClusterView;
@@ -20,7 +27,7 @@ export interface PlanInput {
   /** Machines that hold the copies of a task with which this one has to fail over. */
   readonly shared?: readonly NodeId[];
   /** The other replicated volumes of its stack. */
-  readonly siblings?: readonly (VolumeRecord & { readonly choosesFirst: boolean; readonly isAwaited: boolean })[];
+  readonly siblings?: readonly Sibling[];
   /** The machines that must not hold the data. An in-sync copy on one of them stays until another machine can replace it. */
   readonly excluded?: readonly NodeId[];
   /** Whether a machine is at another site than the task. A new copy goes there last, since the task would follow it. */
@@ -49,23 +56,31 @@ export interface PlanInput {
 /** A copy of a larger volume is not moved only to spread a stack. */
 const MOVABLE_BYTES = 1024 ** 3;
 
+/** A volume that is about to be created counts too. Otherwise a new stack's first copies would be made twice. */
+function volumesOf(state: ClusterState, { spec, slots }: TaskRecord): Omit<Sibling, 'choosesFirst' | 'isAwaited'>[] {
+  return slots.flatMap(({ slot, state: slotState }) => {
+    const set = dataSetOf(spec.name, slot);
+    const volume = replicatedVolumes.get(state, set);
+    if (volume !== undefined) return { set, primary: volume.primary, inSync: volume.inSync };
+    const isComing = spec.replication !== undefined && slotState.kind === 'assigned';
+    return isComing ? { set, primary: slotState.node, inSync: [slotState.node] } : [];
+  });
+}
+
 /** They choose in a fixed order, so that their copies come to rest. A service whose health others wait for is first: it starts slowest. */
-export function siblingsOf(state: ClusterState, set: DataSetId): NonNullable<PlanInput['siblings']> {
+export function siblingsOf(state: ClusterState, set: DataSetId): Sibling[] {
   const specOf = (id: string) => ownerOf(state, id as DataSetId)?.task.spec;
   const stack = specOf(set)?.stack;
-  const others = [...replicatedVolumes.all(state)].filter(
-    ([id]) => id !== set && stack !== undefined && specOf(id)?.stack === stack,
-  );
-  if (others.length === 0) return [];
-  const dependencies = [...state.tasks.values()].flatMap(({ spec }) => (spec.stack === stack && spec.dependsOn) || []);
+  if (stack === undefined) return [];
+  const tasks = [...state.tasks.values()].filter(({ spec }) => spec.stack === stack);
+  const dependencies = tasks.flatMap(({ spec }) => spec.dependsOn ?? []);
   const isAwaited = (id: string): boolean =>
     dependencies.some(({ task, condition }) => condition === 'healthy' && task === specOf(id)?.name);
   const orderOf = (id: string): string => `${isAwaited(id) ? 0 : 1} ${id}`;
-  return others.map(([id, volume]) => ({
-    ...volume,
-    choosesFirst: orderOf(id) < orderOf(set),
-    isAwaited: isAwaited(id),
-  }));
+  return tasks
+    .flatMap((task) => volumesOf(state, task))
+    .filter((other) => other.set !== set)
+    .map((other) => ({ ...other, choosesFirst: orderOf(other.set) < orderOf(set), isAwaited: isAwaited(other.set) }));
 }
 
 /** How many of its stack's other volumes a machine would serve once it had taken over from this primary. An awaited one counts double. */

@@ -2,7 +2,8 @@ import { expect, test } from 'vitest';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { type PlanInput, planCopies, siblingsOf } from '#features/data/replication/core/plan.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { init, POLICY, story, submit } from '#test/core/state/fixtures.ts';
+import { nodeId } from '#model/ids.ts';
+import { assign, init, POLICY, story, submit } from '#test/core/state/fixtures.ts';
 
 interface Machines {
   lost?: string;
@@ -135,7 +136,26 @@ test('the volume of a service whose health is awaited chooses first, and other s
   for (const id of ['db', 'cache', 'app', 'wiki'])
     replicatedVolumes.put({ state, puts: new Map() } as never, `${id}.0`, { id } as never);
   const earlier = (name: string) =>
-    siblingsOf(state, dataSetOf(name, 0)).flatMap(({ id, choosesFirst }) => (choosesFirst ? id : []));
-  expect(['db', 'app', 'cache'].map(earlier)).toEqual([[], ['db'], ['db', 'app']]);
+    siblingsOf(state, dataSetOf(name, 0)).flatMap(({ set, choosesFirst }) => (choosesFirst ? set : []));
+  expect(['db', 'app', 'cache'].map(earlier)).toEqual([[], ['db.0'], ['db.0', 'app.0']]);
   expect(siblingsOf(state, dataSetOf('wiki', 0))).toEqual([]);
+});
+
+test('a volume of the stack counts from its assignment on, before it has been created', () => {
+  const shop = {
+    stack: 'shop',
+    backup: POLICY,
+    onPartition: 'stop' as const,
+    replication: { copies: 2, minCopies: 1 },
+  };
+  const { state, run, task } = story(
+    init,
+    submit('db', shop),
+    submit('app', shop),
+    submit('waiting', shop),
+    submit('web', { stack: 'shop' }),
+  );
+  for (const id of ['db', 'web'])
+    expect(run(assign(id, 0, (task(id).slots[0]?.generation.g ?? 0) + 1, 'n1')).result).toMatchObject({ ok: true });
+  expect(siblingsOf(state, dataSetOf('app', 0))).toMatchObject([{ set: 'db.0', primary: nodeId('n1') }]);
 });
