@@ -11,8 +11,8 @@ function bed() {
     condition: 'ok',
     copy: { node: 'b', state: 'streaming' },
     plan: { copies: 2, targets: ['b'] },
+    volume: { mountId: 'm', term: 1, active: {}, inSync: ['a', 'b'] },
   };
-  const volume = { mountId: 'm', term: 1, active: {}, inSync: ['a', 'b'] };
   const mount = { set: 'db.0', mountId: 'm', term: 1, phase: 'mounted', status: { copies: [world.copy] } };
   const settingsFor = vi.fn(() => ({ plan: world.plan }));
   const reconciler = new MountReconciler(
@@ -23,7 +23,7 @@ function bed() {
       },
       clock: { mono: () => world.now },
       link: { isSettled: true, mounts: [mount], send: () => {} },
-      mounter: { recordOf: () => volume, planner: { settingsFor } },
+      mounter: { recordOf: () => world.volume, planner: { settingsFor } },
       prepared: new Map(),
       starting: new Set(['db.0']),
     } as never,
@@ -34,14 +34,24 @@ function bed() {
     for (let i = 0; i < seconds; i++, world.now += 1000) reconciler.run();
     return settingsFor.mock.calls.length;
   };
-  return { world, plansIn };
+  return { world, plansIn, reconciler, settingsFor };
 }
 
-test('the copies of a healthy volume are chosen every 10 s, and at once after a change of the records', () => {
+test('the copies of a healthy volume are chosen every 10 s, and in the next second after a change of the records', () => {
   const { world, plansIn } = bed();
   expect(plansIn(25)).toBe(3);
   world.state.applied++;
   expect([plansIn(1), plansIn(5)]).toEqual([1, 0]);
+});
+
+test("a burst of other records' changes costs one plan a second, and a change of its own record is followed at once", () => {
+  const { world, reconciler, settingsFor } = bed();
+  for (; world.now < 2000; world.now += 10, world.state.applied++) reconciler.run();
+  expect(settingsFor).toHaveBeenCalledTimes(2);
+  reconciler.run();
+  world.volume = { ...world.volume };
+  reconciler.run();
+  expect(settingsFor).toHaveBeenCalledTimes(4);
 });
 
 test.each<[string, (world: ReturnType<typeof bed>['world']) => void]>([

@@ -5,6 +5,7 @@ import { dependentsOf } from '#core/state/groups.ts';
 import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import { type DataSetId, partsOfDataSet } from '#model/backups.ts';
 import type { LogIndex, TaskId } from '#model/ids.ts';
+import type { TaskRecord } from '#model/records.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { stopTimeMs } from '#model/task-hooks.ts';
 import { assignedTo, markSaved } from '../core/commands.ts';
@@ -31,12 +32,27 @@ const SHUTDOWN_CLOSE_MS = 5000;
 const DEFAULT_GRACE_MS = 10_000;
 /** While a volume has all its copies and the records stay the same, its copies are chosen again this often, to follow the machines' facts. */
 const REPLAN_MS = 10_000;
+/** Changes of other records than its own come in bursts, as at every deployment. They are followed this often. */
+const FOLLOW_OTHERS_MS = 1000;
 
 /** For a replica of a task that uses the mount. Every slot of a dependent does, but only one of the task that has the data. */
 function mayMount(state: ClusterState, set: DataSetId, replica: { taskId: TaskId; slot: number }): boolean {
   const { taskName, slot } = partsOfDataSet(set);
   const spec = state.tasks.get(replica.taskId)?.spec;
   return replica.slot === slot || (spec !== undefined && hostsOf(spec).includes(taskName));
+}
+
+/** When a plan was made, and from which records. */
+interface PlanBasis {
+  readonly at: number;
+  readonly applied: LogIndex;
+  readonly volume: VolumeRecord;
+  readonly task: TaskRecord | undefined;
+}
+
+function isCurrent(plan: PlanBasis | undefined, now: PlanBasis): boolean {
+  if (plan?.volume !== now.volume || plan.task !== now.task) return false;
+  return now.at < plan.at + (plan.applied === now.applied ? REPLAN_MS : FOLLOW_OTHERS_MS);
 }
 
 class Tracked {
@@ -48,8 +64,8 @@ class Tracked {
   killedAt: number | undefined;
   diskErrorSince: number | undefined;
   sent = '';
-  /** Set if the last plan asked for no change: the records that it was made from, and when it expires. */
-  fulfilled: { readonly applied: LogIndex; readonly until: number } | undefined;
+  /** Set if the last plan asked for no change. */
+  fulfilled: PlanBasis | undefined;
   /** No other action is begun before this time. */
   busyUntil = 0;
 }
@@ -161,17 +177,17 @@ export class MountReconciler {
   #update(mount: MountView, volume: VolumeRecord, tracked: Tracked): void {
     const { set, term } = mount;
     const { driver, mounter, link, prepared, clock } = this.#ctx;
-    const { applied } = driver.peer.state();
-    const now = clock.mono();
+    const state = driver.peer.state();
+    const basis = { at: clock.mono(), applied: state.applied, volume, task: ownerOf(state, set)?.task };
     const isHealthy = this.#isHealthy(mount, volume);
-    if (isHealthy && tracked.fulfilled?.applied === applied && now < tracked.fulfilled.until) return;
+    if (isHealthy && isCurrent(tracked.fulfilled, basis)) return;
     const update = { set, term, ...mounter.planner.settingsFor(set, volume, link.mounts, prepared.get(set)?.policy) };
     if (JSON.stringify(update) !== tracked.sent) link.send('update', update);
     tracked.sent = JSON.stringify(update);
     const { copies, targets } = update.plan;
     const isFulfilled =
       isHealthy && volume.inSync.length === copies && targets.every((node) => volume.inSync.includes(node));
-    tracked.fulfilled = isFulfilled ? { applied, until: now + REPLAN_MS } : undefined;
+    tracked.fulfilled = isFulfilled ? basis : undefined;
   }
 
   #isHealthy({ phase, status, damage }: MountView, { active, inSync }: VolumeRecord): boolean {
