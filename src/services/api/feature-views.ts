@@ -21,8 +21,8 @@ export interface ViewHook<Report = unknown> {
   slotFields?(task: TaskRecord, slot: number, report?: Report): SlotFields;
   /** Of a data set. `task` is undefined if it has none. */
   volumeFields?(set: DataSetId, task: TaskRecord | undefined): Partial<VolumeView>;
-  /** Called once for each answer, so that its tasks can share work. */
-  taskFields?(): TaskFields | undefined;
+  /** Called once for each answer, so that its tasks can share work. A quick answer is polled, and has no costly estimates. */
+  taskFields?(isQuick?: boolean): TaskFields | undefined;
   /** `rejections`: of the master's last attempt to place the task. */
   whyFields?(task: TaskRecord, rejections: Rejections, report?: Report): Partial<WhyView>;
   /** The fields of `why` that have to be measured first. It may ask other machines. */
@@ -70,8 +70,8 @@ export class FeatureViews {
     return merged(this.#hooks.map((hook) => hook.volumeFields?.(set, task)));
   }
 
-  taskFields(): TaskFields {
-    const all = this.#hooks.map((hook) => hook.taskFields?.());
+  taskFields(isQuick = false): TaskFields {
+    const all = this.#hooks.map((hook) => hook.taskFields?.(isQuick));
     return (task) => merged(all.map((fieldsOf) => fieldsOf?.(task)));
   }
 

@@ -79,13 +79,19 @@ function readRoutes(app: Routes, api: ApiContext): void {
   });
   app.get(
     '/stacks/:name',
-    route('viewer', 'Show a stack and its tasks', StackDetail, { params }),
-    async ({ params: { name } }) => {
+    route('viewer', 'Show a stack and its tasks', StackDetail, {
+      params,
+      querystring: fields({ quick: flag("leave out estimates, and what only the tasks' machines know of their data") }),
+    }),
+    async ({ params: { name }, query: { quick = false } }) => {
       const isWaiting = findStack(api, name).some(({ slots }) =>
         slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed'),
       );
-      const [waiting, views] = await Promise.all([isWaiting ? api.waiting(null) : new Map(), api.views.ask()]);
-      const now = { ...look(peer, waiting, new Map(), views), taskFields: views.taskFields() };
+      const [waiting, views] = await Promise.all([
+        isWaiting ? api.waiting(null) : new Map(),
+        quick ? api.views : api.views.ask(),
+      ]);
+      const now = { ...look(peer, waiting, new Map(), views), taskFields: views.taskFields(quick) };
       return viewStack(now, name, findStack(api, name));
     },
   );

@@ -68,7 +68,7 @@ function startFields(driver: PeerDriver): TaskFields {
 }
 
 export const startViews = (driver: PeerDriver): ViewHook => ({
-  taskFields: () => startFields(driver),
+  taskFields: (isQuick) => (isQuick ? undefined : startFields(driver)),
   problemFields() {
     const state = driver.peer.state();
     const overloaded = [...new Set([...restartLeases.all(state).values()].map(({ node }) => node))]
