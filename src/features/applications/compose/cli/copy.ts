@@ -9,8 +9,7 @@ import { unpackFiles } from '#services/archive/unpack.ts';
 import { note, printError, printWarnings } from '#terminal/output.ts';
 import type { PathView } from '#features/applications/container-tools/schemas.ts';
 import { type Found, parseLocation, placeCopy, sourceName } from './copy-paths.ts';
-import type { StackDetail } from '../schemas.ts';
-import { fetchServices, stackRoute } from './project.ts';
+import { fetchServices, fetchStack } from './project.ts';
 import { isRunning, type Replica, replicaRoute, replicasAt, runningReplicas } from './replicas.ts';
 
 export interface CopyFlags {
@@ -37,7 +36,7 @@ export async function copy(
     });
   const tasks = await fetchServices(client, stack, [service]);
   const hint = `start it, or reach its volumes with task-org volume cp and ${tasks[0]?.group ?? tasks[0]?.name}:PATH`;
-  const detail = flags.all && !flags.index ? await client.get<StackDetail>(stackRoute(stack)) : undefined;
+  const detail = flags.all && !flags.index ? await fetchStack(client, stack) : undefined;
   const oneOffs = detail?.oneOffs?.filter((task) => task.service === service) ?? [];
   const replicas = runningReplicas([...tasks, ...oneOffs], flags.index, hint);
   if (source.service !== undefined) return await copyOut(client, replicas[0], source.path, destination.path, flags);

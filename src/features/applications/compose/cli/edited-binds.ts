@@ -10,14 +10,13 @@ import {
   prepareMounts,
 } from '#features/data/project-volumes/client.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
-import type { StackDetail } from '../schemas.ts';
 import type { Binds } from '../service/lifecycle-schemas.ts';
 import { withAdoptedHome, withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption } from './adoption.ts';
 import { fetchIdentity } from './identity.ts';
 import { planBinds } from './bind-plan.ts';
-import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
+import { fetchProject, fetchStack, stackRoute, unlessInvalid } from './project.ts';
 import { livePathsOf } from './live-binds.ts';
 import { regularFile } from './kept-files.ts';
 
@@ -37,7 +36,7 @@ export async function uploadEditedBinds(
   // An earlier release has no such route. The request that follows reports an unknown stack or service.
   const deployed = (await client.get<{ items: Binds }>(`${route}/binds?${query}`).catch(ignoreNotFound))?.items ?? [];
   if (deployed.length === 0) return undefined;
-  const { source } = await client.get<StackDetail>(route);
+  const { source } = await fetchStack(client, findProjectName(options));
   const since = Date.now();
   const plan = await readBinds(client, options, source, deployed).catch((error: unknown) => {
     if (!(error instanceof TaskOrgError)) throw error;

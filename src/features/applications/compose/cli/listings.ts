@@ -18,7 +18,7 @@ import {
 import type { ServiceView, StackDetail, StackView } from '../schemas.ts';
 import { CONTAINER_TITLES, containerFields, dockerStatus } from './container-fields.ts';
 import { isTemplate, printTemplate, templateOption } from './format.ts';
-import { loadOptions, projectName, stackRoute } from './project.ts';
+import { loadOptions, projectName, servicesOf, stackRoute } from './project.ts';
 import { listServices, replicasOf } from './replicas.ts';
 import { stateWithHealth } from './wait.ts';
 
@@ -92,7 +92,8 @@ async function listTasks(
     others.length === 0
       ? undefined
       : await (await import('./other-file.ts')).deployedAmong(client, await loadOptions(compose), others);
-  return [...(chosen === undefined ? [] : await listServices(client, compose, chosen)), ...oneOffs];
+  if (chosen === undefined) return oneOffs;
+  return [...(stack ? servicesOf(stack, chosen) : await listServices(client, compose, chosen)), ...oneOffs];
 }
 
 export function psCommand(compose: Command): void {

@@ -9,12 +9,11 @@ import { ignoreUnavailable, projectVolumes } from '#features/data/project-volume
 import { CHECKOUT_FILE } from '#model/compose-file-names.ts';
 import { planMounts } from '#features/data/project-volumes/document.ts';
 import { findProjectName, type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
-import type { StackDetail } from '../schemas.ts';
 import { storedOptions } from '../stored-project.ts';
 import { imageOf } from '../translate/names.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchIdentity, folderId } from './identity.ts';
-import { fetchAllServices, fetchProject, stackRoute, unlessInvalid } from './project.ts';
+import { fetchAllServices, fetchProject, fetchStack, stackRoute, unlessInvalid } from './project.ts';
 import { confirmUp, type UpFlags } from './up-flags.ts';
 
 // A project is named after its folder by default, so an unrelated Compose file can have the name of a deployed stack.
@@ -33,7 +32,7 @@ export function projectInFolder(options: LoadOptions): Project | undefined {
 
 /** Of the deployed stack, or else of its stored files. A temporary copy has none. */
 export async function originOf(client: ApiClient, name: string): Promise<Origin | undefined> {
-  const stack = await client.get<StackDetail>(stackRoute(name)).catch(ignoreNotFound);
+  const stack = await fetchStack(client, name).catch(ignoreNotFound);
   if (stack?.copyOf !== undefined) return undefined;
   if (stack !== undefined) return { source: stack.source, services: stack.tasks.filter(({ service }) => service) };
   return (await projectVolumes(client, name)).length === 0 ? undefined : await storedOrigin(client, name);

@@ -148,13 +148,18 @@ export async function isCopyStack(client: ApiClient, name: string): Promise<bool
 export const fetchProject = (client: ApiClient, name: string, revision?: number): Promise<ProjectView> =>
   client.get(`${stackRoute(name)}/project${queryString({ revision })}`);
 
+/** Without estimates and the state of its copies, for which the peer would ask other machines. */
+export const fetchStack = (client: ApiClient, name: string): Promise<StackDetail> =>
+  client.get(`${stackRoute(name)}?quick=true`);
+
 /** The named services of a deployed stack, or all. */
-export async function fetchServices(
+export const fetchServices = async (
   client: ApiClient,
   stack: string,
   names: readonly string[],
-): Promise<ServiceView[]> {
-  const { tasks } = await client.get<StackDetail>(stackRoute(stack));
+): Promise<ServiceView[]> => servicesOf(await fetchStack(client, stack), names);
+
+export function servicesOf({ name: stack, tasks }: StackDetail, names: readonly string[]): ServiceView[] {
   const known = tasks.map(({ service }) => service).filter(Boolean);
   const unknown = names.find((name) => !known.includes(name));
   if (unknown !== undefined)

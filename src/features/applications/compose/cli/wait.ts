@@ -4,8 +4,8 @@ import { replicaCauseOf } from '#model/released/causes.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import { note, printWarnings } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
-import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
-import { stackRoute } from './project.ts';
+import type { DeployView, ServiceView } from '../schemas.ts';
+import { fetchStack } from './project.ts';
 import { checkIngressPorts, HostPortWatch } from './published-ports.ts';
 import { canRedraw, statusLines } from './status-lines.ts';
 
@@ -117,7 +117,7 @@ export async function waitForStack(
   const isMuted = ({ slots }: ServiceView) =>
     quietPull && slots.some((slot) => replicaCauseOf(slot)?.kind === 'image-transfer');
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
-    const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
+    const tasks = (await fetchStack(client, stack)).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
     redraw?.(
       tasks.map((task) => ({
