@@ -102,6 +102,12 @@ export function commonInstants(sets: readonly (DataSetRecord | undefined)[]): Co
     .sort((a, b) => a.index - b.index);
 }
 
+/** The root that `commonInstants` gives this set for that instant. */
+export function rootAtInstant(set: DataSetRecord | undefined, { index, at }: InstantMark): ChunkId | undefined {
+  const isMarked = ({ instants }: BackupRecord) => instants?.some((mark) => mark.index === index && mark.at === at);
+  return (set?.branches.findLast(isMarked) ?? set?.backups.findLast(isMarked))?.root;
+}
+
 /** Marks one backup of each data set as part of a common instant: all of them or none. */
 export const recordInstant = defineCommand({
   name: 'backup.instant',

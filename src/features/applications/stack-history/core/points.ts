@@ -1,4 +1,4 @@
-import { commonInstants } from '#core/backup/instants.ts';
+import { commonInstants, rootAtInstant } from '#core/backup/instants.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { newestData, pointId, type StackEvent } from '#core/state/stack-events.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -65,15 +65,21 @@ export const lookUp = (state: ClusterState, data: StackEvent['data']): PointData
 /** Each set's last backup that was complete by then. A set without one is left out. */
 export const dataUpTo = (state: ClusterState, sets: readonly DataSetId[], atMs: number): PointData[] =>
   sets.flatMap((set) => {
-    const earlier = state.dataSets.get(set)?.backups.filter((one) => completedAt(one) <= atMs) ?? [];
-    const backup = earlier.toSorted((a, b) => a.at - b.at).at(-1);
+    let backup: BackupRecord | undefined;
+    for (const one of state.dataSets.get(set)?.backups ?? [])
+      if (completedAt(one) <= atMs && (backup === undefined || one.at >= backup.at)) backup = one;
     return backup === undefined ? [] : { set, backup };
   });
 
+/** Whether the backups are not those of one common instant. It runs for each backup of a stack, so it looks only at the first one's marks. */
 export function isMixed(state: ClusterState, data: readonly PointData[]): boolean {
-  if (data.length < 2) return false;
-  const instants = commonInstants(data.map(({ set }) => state.dataSets.get(set)));
-  return !instants.some(({ roots }) => data.every(({ backup }, i) => backup.root === roots[i]));
+  const [first, second] = data;
+  if (first === undefined || second === undefined) return false;
+  const { backups = [], branches = [] } = state.dataSets.get(first.set) ?? {};
+  return ![...backups, ...branches]
+    .filter(({ root }) => root === first.backup.root)
+    .flatMap(({ instants = [] }) => instants)
+    .some((mark) => data.every(({ set, backup }) => rootAtInstant(state.dataSets.get(set), mark) === backup.root));
 }
 
 const isWithin = ({ since, until }: Version, at: number): boolean => at > since && at <= until;
@@ -165,11 +171,14 @@ const labelOfBranch = (set: DataSetId, branch: BranchRecord): Label =>
 
 /** One point for each backup that is in none of `known`, with the other sets' backups of that time. */
 function backupPoints(state: ClusterState, version: Version, known: readonly Point[]): Point[] {
+  const knownByRoot = Map.groupBy(
+    known.flatMap((point) => point.data.map(({ backup }) => ({ point, root: backup.root }))),
+    ({ root }) => root,
+  );
   return version.sets.flatMap((set) => {
     const record = state.dataSets.get(set);
     return snapshotsOf(record).flatMap((backup): Point | [] => {
       const at = completedAt(backup);
-      const inOthers = known.filter(({ data }) => data.some((one) => one.backup.root === backup.root));
       if (!isWithin(version, at)) return [];
       const others = dataUpTo(state, version.sets, at);
       const data = version.sets.flatMap((one) =>
@@ -190,7 +199,9 @@ function backupPoints(state: ClusterState, version: Version, known: readonly Poi
         data,
         isMixed: isMixed(state, data),
         validFrom: branch && !branch.isUndoPoint ? Number.POSITIVE_INFINITY : at,
-        isListed: !(isOfEvent && known.some(({ isEvent }) => isEvent)) && !inOthers.some(covers),
+        isListed:
+          !(isOfEvent && known.some(({ isEvent }) => isEvent)) &&
+          !knownByRoot.get(backup.root)?.some(({ point }) => covers(point)),
       };
     });
   });
