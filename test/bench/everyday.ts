@@ -81,11 +81,14 @@ async function measureDisk(lab: HostLab, all: readonly number[], shell: OwnerShe
     return folder;
   };
   const usedBytes = () => diskBytesOf(all.map((host) => `${lab.paths(host).home}/task-org`));
+  // The first project also pays for what a machine stores only once, such as compiled code.
+  const first = await start('disk0');
+  await delay(FIRST_BACKUP_MS);
   const before = await usedBytes();
   const folders = [await start('disk1'), await start('disk2')];
   await delay(FIRST_BACKUP_MS);
   const mib = ((await usedBytes()) - before) / (2 * folders.length) / 2 ** 20;
-  for (const folder of folders) await shell.run([...shell.taskOrg, 'compose', 'down'], folder);
+  for (const folder of [first, ...folders]) await shell.run([...shell.taskOrg, 'compose', 'down'], folder);
   const metric = 'a nearly empty replicated volume, on all machines';
   return {
     series: [{ subject: OURS, metric, unit: 'MiB', samples: [mib] }],
