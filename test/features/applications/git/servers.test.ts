@@ -161,3 +161,21 @@ describe.skipIf(lacks(...GIT_NEEDS))("a clone has the server's hash function", (
     }
   });
 });
+
+test.skipIf(lacks(...GIT_NEEDS))(
+  'a refresh gets the next commit without a poll, and keeps the clone if the server is down',
+  async () => {
+    const server = new GitServer(newDirectory());
+    const { url, command, ca } = server.https('127.0.0.1', await freePort());
+    const stop = await serve(command);
+    onTestFinished(stop);
+    const clone = await cloneOf({ url, ca, token: GIT_TOKEN });
+    server.push('First', { text: '1' });
+    expect(await clone.refresh()).toBeUndefined();
+    await clone.fetch(await clone.poll());
+    const id = server.push('Second', { text: '2' });
+    expect(await clone.refresh()).toEqual({ id, commit: { id, subject: 'Second' } });
+    await stop();
+    expect([await clone.refresh(), (await clone.head())?.id]).toEqual([undefined, id]);
+  },
+);

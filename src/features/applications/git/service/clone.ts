@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
@@ -59,12 +60,13 @@ export class Clone {
   }
 
   async #remote(args: readonly string[], options: GitOptions = {}): Promise<string> {
-    const { url, ca, username = 'git' } = this.#repository;
+    const { url, ca, hostKey, username = 'git' } = this.#repository;
     const { sshKey, token } = this.#credentials;
     const protocol = protocolOf(url);
     await mkdir(this.directory, { recursive: true, mode: 0o700 });
     await this.#provide('key', sshKey);
     await this.#provide('ca.pem', ca);
+    await this.#provide('known_hosts', hostKey && `${HOST_ALIAS} ${hostKey}\n`);
     const ssh = `ssh -F /dev/null -i key ${SSH_OPTIONS.map((option) => `-o ${option}`).join(' ')}`;
     const isWeb = protocol !== 'ssh';
     return await this.#git(args, {
@@ -92,9 +94,7 @@ export class Clone {
 
   /** Asks the server what the ref names now. If no host key is pinned yet, `offeredHostKey` has the server's afterwards. */
   async poll(): Promise<string> {
-    const { url, ref, hostKey } = this.#repository;
-    await mkdir(this.directory, { recursive: true, mode: 0o700 });
-    await this.#provide('known_hosts', hostKey && `${HOST_ALIAS} ${hostKey}\n`);
+    const { url, ref } = this.#repository;
     const lines = (await this.#remote(['ls-remote', '--', url, ref])).split('\n');
     const [id] = lines.map((line) => line.split('\t')).find(([, name]) => name === ref) ?? [];
     if (id !== undefined) return id;
@@ -137,29 +137,44 @@ export class Clone {
     return rm(this.gitDir, { recursive: true, force: true });
   }
 
+  async #isWorn(): Promise<boolean> {
+    const packs = await this.#packSizes();
+    return packs.length >= MAX_PACKS || packs.reduce((sum, size) => sum + size, 0) > GIT_LIMITS.sizeBytes;
+  }
+
+  #download(options: GitOptions = {}): Promise<string> {
+    const { url, ref } = this.#repository;
+    const flags = ['--quiet', '--depth=1', '--no-tags', '--no-recurse-submodules'];
+    return this.#remote(['fetch', ...flags, '--', url, `+${ref}:${FOLLOWED}`], {
+      ...options,
+      maxFileBytes: GIT_LIMITS.sizeBytes,
+    });
+  }
+
+  /** Updates an existing clone with one connection, where `poll` and `fetch` need two. Returns the new head, or undefined if those have to do it. */
+  async refresh(): ReturnType<Clone['head']> {
+    if (!existsSync(this.gitDir) || (await this.#isWorn())) return undefined;
+    try {
+      await this.#download();
+      return await this.head();
+    } catch {
+      // While the server is down, the clone still serves the stacks that wait.
+      const names = await readdir(this.gitDir, { recursive: true });
+      if (names.some((name) => /\.lock$|\/tmp_/.test(name))) await this.discard();
+      return undefined;
+    }
+  }
+
   /** Downloads the ref's commit without its history, whether or not it descends from the last one. `id` is from `poll`. */
   async fetch(id: string): Promise<void> {
-    const { url, ref } = this.#repository;
     const { sizeBytes } = GIT_LIMITS;
-    const packs = await this.#packSizes();
-    const isWorn = packs.length >= MAX_PACKS || packs.reduce((sum, size) => sum + size, 0) > sizeBytes;
     // The clone must have the server's hash function, whichever is git's default. The length of an id tells which that is.
-    if (isWorn || (await this.head())?.id.length !== id.length) {
+    if ((await this.#isWorn()) || (await this.head())?.id.length !== id.length) {
       await this.discard();
       const env = { GIT_DEFAULT_HASH: id.length === SHA1_LENGTH ? 'sha1' : 'sha256' };
       await this.#git(['init', '--quiet', '--bare', '--template='], { env });
     }
-    const args = [
-      'fetch',
-      '--quiet',
-      '--depth=1',
-      '--no-tags',
-      '--no-recurse-submodules',
-      '--',
-      url,
-      `+${ref}:${FOLLOWED}`,
-    ];
-    await this.#remote(args, { timeoutMs: FETCH_TIMEOUT_MS, maxFileBytes: sizeBytes }).catch(async (error: unknown) => {
+    await this.#download({ timeoutMs: FETCH_TIMEOUT_MS }).catch(async (error: unknown) => {
       const isTooLarge = (await this.#packSizes()).some((size) => size >= sizeBytes);
       // An interrupted fetch leaves lock files and a partial pack.
       await this.discard();

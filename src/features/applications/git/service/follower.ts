@@ -194,7 +194,9 @@ export class Follower {
     if (!polls && (local !== undefined || fetched.error !== undefined))
       return { head: local, error: fetched.error?.message };
     try {
-      const id = await clone.poll();
+      // A request usually announces a commit. After a failure, a second connection would be a second refused login.
+      const refreshed = isRequested && fetched.error === undefined ? await clone.refresh() : undefined;
+      const id = refreshed?.id ?? (await clone.poll());
       const isNew = id !== fetched.head?.id || fetched.error !== undefined;
       const isNeeded = isNew || isRequested || this.#dueStacks().length > 0;
       if (isRequested) this.#tooLarge = undefined;
@@ -203,13 +205,13 @@ export class Follower {
         return { head: await recorded(), error: fitted(describeError(this.#tooLarge.cause)) };
       }
       if (isNeeded) this.#runner.start();
-      if (isNeeded && (await clone.head())?.id !== id)
+      if (isNeeded && (refreshed ?? (await clone.head()))?.id !== id)
         await clone.fetch(id).catch((cause: unknown) => {
           if (hasCode(cause, 'too_large')) this.#tooLarge = { id, cause };
           throw cause;
         });
       this.#schedule(this.#poll, true, repository.pollMs);
-      return { head: isNeeded ? await clone.head() : undefined, isNew };
+      return { head: isNeeded ? (refreshed ?? (await clone.head())) : undefined, isNew };
     } catch (cause) {
       this.#stopping.signal.throwIfAborted();
       this.#schedule(this.#poll, false, repository.pollMs);
