@@ -95,7 +95,7 @@ enforce() {
 
 # As boot's and the agent's (adapters/host/priority.ts): a busy machine must not make it late.
 echo -10 2>/dev/null >/proc/self/autogroup
-renice -n -10 -p $$ >/dev/null 2>&1
+renice -n -20 -p $$ >/dev/null 2>&1
 while :; do
   count=0 due=0 period=1 near=
   read -r count due period near 2>/dev/null <"$file"

@@ -1,4 +1,3 @@
-import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readText } from '#adapters/host/sysfs.ts';
 import { freezerOf } from '#adapters/process/fence-target.ts';
@@ -14,6 +13,7 @@ import {
 import { parseJson } from '#model/json.ts';
 import { isRegistration, isStopAllowance, isTime } from './agent-messages.ts';
 import { guardFile } from './guard.ts';
+import { fileReplacer, type ReplaceFile } from './replace-file.ts';
 
 export interface RegistryEntry extends RegisteredReplica {
   readonly registeredAtMs: number;
@@ -69,7 +69,7 @@ function isEntry(value: unknown): value is RegistryEntry {
 export class Registry {
   readonly #replicas = new Map<string, RegistryEntry>();
   readonly #freezers = new WeakMap<KillTarget, string>();
-  readonly #dir: string;
+  readonly #replace: ReplaceFile;
   readonly #bootId: string;
   stopAllowanceMs = DEFAULT_STOP_ALLOWANCE_MS;
   #writing: Promise<void> | undefined;
@@ -85,7 +85,7 @@ export class Registry {
 
   /** Loads the previous supervisor's registry from `formerDir` or `dir`, unless the machine has rebooted since. */
   constructor(dir: string, bootId: string, formerDir = dir) {
-    this.#dir = dir;
+    this.#replace = fileReplacer(dir);
     this.#bootId = bootId;
     const stored = [formerDir, dir].map(readStored).find((found) => found?.bootId === bootId);
     if (stored === undefined || bootId === '') return;
@@ -179,20 +179,19 @@ export class Registry {
       freezers: mayFreeze(replica) ? replica.targets.map((target) => this.#freezerOf(target)) : [],
     }));
     const guard = guardFile(watched, this.stopAllowanceMs);
-    // The guard's file first: if the disk is too full for the second, replicas are still fenced.
-    for (const [name, content] of [
-      ['guard', guard],
-      ['registry.json', json],
-    ] as const) {
-      if (name === 'guard' && watched.length === 0 && guard === this.#guardText) continue;
-      await writeFile(join(this.#dir, `${name}.new`), content, { mode: 0o600 });
-      await rename(join(this.#dir, `${name}.new`), join(this.#dir, name));
-      if (name !== 'guard') continue;
+    const publish = (): void => {
       this.#guardText = guard;
       if (this.#published.size === 0 && watched.length > 0) this.onWatch();
       this.onPublish();
       this.#published = new Map(watched.map((replica) => [replica.copyId, replica.killAtMs]));
       this.onPublish();
-    }
+    };
+    const isGuardCurrent = watched.length === 0 && guard === this.#guardText;
+    // Side by side, because the next renewal waits for both. If only the second fails, replicas are still fenced.
+    const results = await Promise.allSettled([
+      isGuardCurrent || this.#replace('guard', guard, publish),
+      this.#replace('registry.json', json),
+    ]);
+    for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 }

@@ -50,7 +50,7 @@ describe('a replica and its peer', () => {
     const before = getPriority();
     try {
       expect(raisePriority()).toBe(true);
-      expect(getPriority()).toBe(-10);
+      expect(getPriority()).toBe(-20);
       const replica = await m.start(sh('echo ready; sleep 60'));
       await m.line(replica.replicaId, /ready/);
       expect(getPriority(pidOf(replica.handle))).toBe(0);

@@ -64,7 +64,7 @@ export async function run(command: readonly string[], signal?: AbortSignal): Pro
   // Ubuntu's needrestart would restart Docker.
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive', NEEDRESTART_SUSPEND: '1' };
   const options = { env, timeoutMs: COMMAND_TIMEOUT_MS, maxOutputBytes: 2 ** 24, signal };
-  const { stdout, stderr, failure } = await tryProgram(['nice', '-n', '19', ...command], options);
+  const { stdout, stderr, failure } = await tryProgram(['nice', '-n', '39', ...command], options);
   if (failure === undefined) return;
   // apt-get passes on what dpkg and the package's scripts say as its standard output.
   const output = [stdout, stderr].flatMap((text) => text.match(/\S.*/g)?.slice(-5) ?? []).join('; ');
