@@ -106,13 +106,12 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
     await sh('task-org exec disk-app sh -c "until [ -e /tmp/full ]; do sleep 0.2; done"');
     const slow = hostNamed((await inSync()).find((name) => name !== nodeName(primary)));
     const spare = HOSTS.find((host) => host !== primary && host !== slow) ?? expect.unreachable();
-    await throttleDisk(slow, 'iops', 40);
+    await throttleDisk(slow, 'iops', 20);
     const next = `task-org node drain ${nodeName(slow)}`;
     const { explanation } = await found('disk-app', 'flush', { node: nodeName(slow), next });
     expect(explanation).toContain('its disk');
-    expect(await sh('task-org why disk-app', spare)).toMatch(
-      new RegExp(`^slow: a flush took .*\n +to move .*: ${next}$`, 'm'),
-    );
+    const printed = new RegExp(`^slow: a flush took .*\n +to move .*: ${next}$`, 'm');
+    await expect.poll(() => sh('task-org why disk-app', spare), WAIT).toMatch(printed);
 
     const lift = await throttleDisk(spare, 'bps', 4e6);
     onTestFinished(async () => void (await sh(`task-org node undrain ${nodeName(slow)}`)));
@@ -122,7 +121,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
     lift();
     await expect.poll(async () => (await inSync()).sort(), WAIT).toEqual([primary, spare].map(nodeName).sort());
 
-    await throttleDisk(spare, 'iops', 40);
+    await throttleDisk(spare, 'iops', 20);
     const convert = 'task-org volume convert disk-app --to none';
     await found('disk-app', 'flush', { node: nodeName(spare), next: convert });
     await sh(convert);

@@ -304,7 +304,7 @@ function completeFlushes(step: Step): void {
       flushAll(step);
       waiters.push({ ...first, seq: state.seq, isCheckpoint: false });
     } else if (first.request !== undefined) {
-      if (state.isOpen && now > first.since) addRecent(state.waits, now, now - first.since, 0);
+      if (now > first.since) addRecent(state.waits, now, now - first.since, 0);
       effects.push({ type: 'answer', request: first.request });
     }
   }

@@ -29,6 +29,10 @@ export function addRecent(recent: RecentSums, now: number, ms: number, bytes: nu
   bucket.bytes += bytes;
 }
 
+export function clearRecent(recent: RecentSums): void {
+  for (const bucket of recent) bucket.count = bucket.ms = bucket.bytes = 0;
+}
+
 /** The time that `sumRecent` covers. */
 export const recentWindowMs = (now: number): number => BUCKET_MS + (now % BUCKET_MS);
 

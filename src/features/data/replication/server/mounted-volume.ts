@@ -7,6 +7,7 @@ import { isUnderPressure } from '#adapters/host/pressure.ts';
 import { bootId } from '#adapters/process/proc-fs.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
+import { clearRecent } from '../core/recent.ts';
 import { writeChangedBlocks } from './changed-blocks.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { copyDir, DamagedCopy, damageOf } from './copy-layout.ts';
@@ -156,6 +157,8 @@ export class MountedVolume {
       if (damage === undefined) throw error;
       return { damage };
     }
+    // The flushes of formatting, checking and mounting were not the task's.
+    if (this.runner !== undefined) clearRecent(this.runner.state.waits);
     this.phase = 'mounted';
     this.#deps.onChange();
     return {};

@@ -36,7 +36,7 @@ function blame({ machine, ms, bytes }: Copy, isOwn: boolean, pingMs: number | un
   const measured = `${took} and a ping ${span(pingMs)}`;
   if (pingMs >= ms / 2) return `${measured}, so the cause is the network`;
   if (bytes < BULK_BYTES) return `${measured}, so the cause is ${disk}`;
-  return `${measured}, so the cause is the network's bandwidth or ${disk}`;
+  return `${measured}, so the cause is ${disk}, or the network's bandwidth`;
 }
 
 /** A copy cannot be moved by itself: it leaves a machine that is drained. */
@@ -81,8 +81,8 @@ export function slowFlushes(situation: Situation, volume: VolumeReadings): Cause
   if (slowest === undefined || slowest.ms < ms / 2)
     return [{ ...figures, explanation: `${took}; no copy's round trip explains that`, ...WATCH }];
   // No other copy can be blamed while the task's own disk is about as slow.
-  const slow = copies.find(({ machine, ms }) => machine === situation.machine && ms >= slowest.ms / 2) ?? slowest;
-  const faster = copies.filter((copy) => copy.ms < slowest.ms / 2);
+  const slow = copies.find(({ machine, ms }) => machine === situation.machine && ms >= 0.75 * slowest.ms) ?? slowest;
+  const faster = copies.filter((copy) => copy.ms < 0.75 * slowest.ms);
   const pingMs = volume.pings.find(({ node }) => node === slow.machine.id)?.ms;
   const rest = copies.filter((copy) => copy !== slow).map((copy) => `${copy.machine.name} takes ${span(copy.ms)}`);
   const explanation = [took, blame(slow, slow.machine === situation.machine, pingMs), ...rest].join('; ');
