@@ -25,7 +25,7 @@ async function scene() {
   writeFileSync(join(home, 'compose.yaml'), 'name: shop\nservices: { web: { image: nginx } }\n');
   const requests: string[] = [];
   const peer = createServer(({ url = '' }, response) => {
-    requests.push(url);
+    requests.push(new URL(url, 'http://peer').pathname);
     response.end(JSON.stringify({ tasks: [{ id: 'one', name: 'shop-web', service: 'web', slots: [] }] }));
   }).listen(join(home, 'api.sock'));
   await once(peer, 'listening');
