@@ -117,7 +117,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
     onTestFinished(async () => void (await sh(`task-org node undrain ${nodeName(slow)}`)));
     await sh(next);
     const resync = await found('disk-app', 'resync', { node: nodeName(spare) });
-    expect(await sh(`${resync.next}`)).toContain('disk-app');
+    expect(await sh(`${resync.next}`)).toContain('disk_data');
     lift();
     await expect.poll(async () => (await inSync()).sort(), WAIT).toEqual([primary, spare].map(nodeName).sort());
 
