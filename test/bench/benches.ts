@@ -215,7 +215,7 @@ export const BENCHES: ReadonlyMap<
       about:
         "up, ps, logs, exec, restart and down (against docker-compose), a small volume's size; a commit with --parts commit",
       run: benchEveryday,
-      trials: 5,
+      trials: 4,
       parts: EVERYDAY_PARTS,
     },
   ],
