@@ -48,6 +48,8 @@ export interface Runtime {
   /** Changes the limits of a running replica. Throws if they cannot be enforced. */
   setLimits?(replicaId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void>;
   stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats>;
+  /** The part of `stats` that is sampled all the time, if the runtime can read that more cheaply. */
+  usage?(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaUsage>;
   /** The replica's output. With `follow`, it continues until the replica ends. */
   logs(replicaId: ReplicaId, options: LogOptions, signal: AbortSignal): AsyncIterable<LogChunk>;
   /** May be called from `register`. Undefined if the replica's output is not logged. */
@@ -137,6 +139,15 @@ export interface ReplicaStats {
   readonly diskWriteBytes: number;
   readonly pids: number;
 }
+
+export type ReplicaUsage = Pick<ReplicaStats, 'cpuCores' | 'memoryBytes' | 'unreclaimableBytes'>;
+
+export const readUsage = async (
+  runtime: Runtime | undefined,
+  replicaId: ReplicaId,
+  signal: AbortSignal,
+): Promise<ReplicaUsage | undefined> =>
+  await (runtime?.usage?.(replicaId, signal) ?? runtime?.stats(replicaId, signal));
 
 export interface LogOptions {
   readonly follow: boolean;

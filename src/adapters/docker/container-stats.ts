@@ -5,6 +5,9 @@ import type { CpuSample } from '../process/process-stats.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 
+/** The counters are refreshed in steps, so over a shorter time they tell nothing. */
+export const CPU_SAMPLE_MS = 500;
+
 /** What is read of GET /containers/ID/stats, on cgroup v1 and v2. */
 interface EngineStats {
   readonly read: string;
@@ -47,8 +50,6 @@ export async function containerStats(
   // The engine's year 1 for a first reading that it had not got.
   const elapsedMs = before.atMs > 0 ? sample.atMs - before.atMs : 0;
   const memory = s.memory_stats;
-  const cache = memory?.stats?.total_inactive_file ?? memory?.stats?.inactive_file ?? 0;
-  const unreclaimableBytes = unreclaimableOf(memory?.stats ?? {});
   const limit = memory?.limit ?? 0;
   const networks = Object.values(s.networks ?? {});
   const io = (op: string): number =>
@@ -60,8 +61,7 @@ export async function containerStats(
     sample,
     stats: {
       cpuCores: elapsedMs > 0 ? Math.max(0, sample.cpuMs - before.cpuMs) / elapsedMs : 0,
-      memoryBytes: Math.max(0, (memory?.usage ?? 0) - cache),
-      ...(unreclaimableBytes !== undefined && { unreclaimableBytes }),
+      ...memoryUse(memory?.usage ?? 0, memory?.stats ?? {}),
       memoryLimitBytes: limit > 0 && limit < totalMemoryBytes ? limit : null,
       networkRxBytes: networks.reduce((n, e) => n + (e.rx_bytes ?? 0), 0),
       networkTxBytes: networks.reduce((n, e) => n + (e.tx_bytes ?? 0), 0),
@@ -69,5 +69,18 @@ export async function containerStats(
       diskWriteBytes: io('write'),
       pids: s.pids_stats?.current ?? 0,
     },
+  };
+}
+
+/** From a cgroup's usage and its `memory.stat`. As in `docker stats`, the inactive cache does not count. */
+export function memoryUse(
+  usedBytes: number,
+  stat: Readonly<Record<string, number | undefined>>,
+): Pick<ReplicaStats, 'memoryBytes' | 'unreclaimableBytes'> {
+  const cache = stat.total_inactive_file ?? stat.inactive_file ?? 0;
+  const unreclaimableBytes = unreclaimableOf(stat);
+  return {
+    memoryBytes: Math.max(0, usedBytes - cache),
+    ...(unreclaimableBytes !== undefined && { unreclaimableBytes }),
   };
 }

@@ -20,6 +20,7 @@ import type {
   LogOptions,
   Register,
   ReplicaStats,
+  ReplicaUsage,
   Runtime,
   RuntimeEvent,
   StopOptions,
@@ -35,7 +36,8 @@ import { asTold, learnStarts, ownContainers } from './container-listing.ts';
 import { containerLogs } from './container-logs.ts';
 import { openContainerOutput } from './container-output.ts';
 import { type ContainerSummary, LABEL, readSummary } from './container-spec.ts';
-import { containerStats } from './container-stats.ts';
+import { CPU_SAMPLE_MS, containerStats } from './container-stats.ts';
+import { ContainerUsage } from './container-usage.ts';
 import { removeAbandonedSteps } from './container-steps.ts';
 import { ContainerStops } from './container-stops.ts';
 import { dockerClient } from './docker-client.ts';
@@ -56,9 +58,6 @@ import { containerEndpoint } from './container-address.ts';
 import { updateLimits } from './container-limits.ts';
 
 // Replicas as containers of the machine's Docker Engine. The engine is the source of truth: all state is read back from labels.
-
-/** Shortest time over which CPU use is measured between two calls. */
-const CPU_SAMPLE_MS = 500;
 
 export interface DockerRuntimeOptions {
   readonly clusterId: ClusterId;
@@ -95,6 +94,7 @@ class DockerRuntime implements Runtime {
     stopSignals: new Map(),
   };
   readonly #cpu = new Map<ReplicaId, CpuSample>();
+  readonly #usage: ContainerUsage;
   readonly #images: ImageCheck;
   readonly #imageVolumes: ImageVolumes;
   readonly #removals: ContainerRemovals;
@@ -111,6 +111,7 @@ class DockerRuntime implements Runtime {
   constructor(options: DockerRuntimeOptions, api: EngineApi) {
     this.#o = options;
     this.#api = api;
+    this.#usage = new ContainerUsage(this.#api);
     this.#images = new ImageCheck(api);
     this.#pauses = new ContainerPauses(api, options.arbiter);
     this.#imageVolumes = new ImageVolumes(api, options);
@@ -200,6 +201,7 @@ class DockerRuntime implements Runtime {
     }
     this.#state.containers.delete(replicaId);
     this.#cpu.delete(replicaId);
+    this.#usage.forget(replicaId);
     void this.#engine?.then(({ pins }) => pins.release(replicaId)).catch(() => {});
   }
 
@@ -293,7 +295,6 @@ class DockerRuntime implements Runtime {
     const id = await this.#need(replicaId, signal);
     const { memoryBytes } = await this.#opened(signal);
     const kept = this.#cpu.get(replicaId);
-    // The counters are refreshed in steps: over a few milliseconds they tell nothing.
     const last = kept && Date.now() - kept.atMs >= CPU_SAMPLE_MS ? kept : undefined;
     const { stats, sample } = await attempt(
       `stats of ${replicaId}`,
@@ -301,6 +302,12 @@ class DockerRuntime implements Runtime {
     );
     this.#cpu.set(replicaId, sample);
     return stats;
+  }
+
+  async usage(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaUsage> {
+    const id = await this.#need(replicaId, signal);
+    const usage = await attempt(`usage of ${replicaId}`, this.#usage.read(replicaId, id, signal));
+    return usage ?? (await this.stats(replicaId, signal));
   }
 
   async *logs(replicaId: ReplicaId, options: LogOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {

@@ -7,6 +7,7 @@ import type { NodeResources, ReplicaFact } from '#model/facts.ts';
 import { taskAt } from '#model/task-update.ts';
 import { isCopy } from '#model/task-copy.ts';
 import type { HostMetrics } from '#ports/host.ts';
+import { readUsage } from '#ports/runtime.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { mean, percent, rounded, sum } from './core.ts';
@@ -99,10 +100,9 @@ export class Sampler {
     const task = this.#ctx.driver.peer.state().tasks.get(replica.taskId);
     if (!task) return [];
     const { spec, specVersion } = taskAt(task, replica.slot);
-    const stats = await this.#ctx
-      .runtime(spec.runtime)
-      ?.stats(formatReplicaId({ specVersion, ...replica }), AbortSignal.timeout(STATS_TIMEOUT_MS))
-      .catch(() => undefined);
+    const replicaId = formatReplicaId({ specVersion, ...replica });
+    const signal = AbortSignal.timeout(STATS_TIMEOUT_MS);
+    const stats = await readUsage(this.#ctx.runtime(spec.runtime), replicaId, signal).catch(() => undefined);
     if (!stats) return [];
     const onGpu = this.#gpuProcesses.filter(({ pid }) => belongsTo(replica, pid));
     const values = inColumnOrder(PROC_METRICS, {

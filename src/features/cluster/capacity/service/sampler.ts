@@ -6,6 +6,7 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import { NEEDS_VERSION, type Room } from '#model/needs.ts';
 import { taskAt } from '#model/task-update.ts';
 import { isCopy } from '#model/task-copy.ts';
+import { readUsage } from '#ports/runtime.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { recordNeeds } from '../core/commands.ts';
@@ -13,7 +14,7 @@ import { ReplicaMeter, RoomMeter } from '../core/meter.ts';
 import { isMeasurable } from '../core/report.ts';
 import { MAX_NEEDS_PER_COMMAND } from '../model.ts';
 
-// Measures this machine's replicas and its room. Asking the engine is costly, so a steady replica is asked rarely.
+// Measures this machine's replicas and its room. Where the engine has to be asked that is costly, so a steady replica is asked rarely.
 
 export const ROUND_MS = 10_000;
 const STEADY_EVERY_MS = 120_000;
@@ -63,9 +64,8 @@ export class Sampler {
       .sort((a, b) => (a.meter.sampledAt < b.meter.sampledAt ? -1 : 1));
     await Promise.all(
       due.slice(0, REPLICAS_PER_ROUND).map(async ({ id, spec, meter }) => {
-        const stats = await runtime(spec.runtime)
-          ?.stats(id, AbortSignal.timeout(STATS_TIMEOUT_MS))
-          .catch(() => undefined);
+        const signal = AbortSignal.timeout(STATS_TIMEOUT_MS);
+        const stats = await readUsage(runtime(spec.runtime), id, signal).catch(() => undefined);
         if (stats?.memoryBytes)
           meter.add({ memoryBytes: stats.unreclaimableBytes ?? stats.memoryBytes, cpus: stats.cpuCores }, clock.mono());
       }),
