@@ -1,4 +1,5 @@
 import type { Peer } from '#core/peer/peer.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import type { NodeId } from '#model/ids.ts';
 
 type Source = Pick<Peer, 'state' | 'facts' | 'members' | 'leader'>;
@@ -12,19 +13,42 @@ export function hasCaughtUp(peer: Source): boolean {
   return peer.leader() !== null && [...peer.state().assignments].every(hasReported);
 }
 
-/** Notices changes of records, replicas, addresses, faults and membership. Cheap enough to poll: it does not look at tasks. */
+const isSame = (a: readonly unknown[], b: readonly unknown[]): boolean =>
+  a.length === b.length && a.every((value, i) => value === b[i]);
+
+/** Counts the changes of records, except those of backups and events, which are most of an idle cluster's commits. */
+export class RecordChanges {
+  #applied = -1;
+  #records: readonly unknown[] = [];
+  #count = 0;
+
+  /** Costs nothing without a commit. Records are replaced and never mutated, so they are compared by identity. */
+  count({ applied, cluster, peers, tasks, settings, tables }: ClusterState): number {
+    if (applied === this.#applied) return this.#count;
+    const records: unknown[] = [cluster];
+    for (const table of [peers, tasks, settings, ...tables.values()])
+      for (const [key, record] of table) records.push(key, record);
+    if (!isSame(records, this.#records)) this.#count++;
+    this.#applied = applied;
+    this.#records = records;
+    return this.#count;
+  }
+}
+
+/** Notices changes of those records, and of replicas, addresses, faults and membership. Cheap enough to poll. */
 export class ClusterChanges {
+  readonly #records = new RecordChanges();
   #inputs: readonly unknown[] = [];
 
   /** Since the last call. `more`: a further value to compare. */
   hasChanged(peer: Source, more?: unknown): boolean {
     const before = this.#inputs;
-    const inputs: unknown[] = [peer.state().applied, more];
+    const inputs: unknown[] = [this.#records.count(peer.state()), more];
     for (const { copies, addresses, faults } of peer.facts().values())
       inputs.push(copies, JSON.stringify(faults), ...addresses);
     for (const { status } of peer.members().values()) inputs.push(status);
     this.#inputs = inputs;
-    return inputs.length !== before.length || inputs.some((input, i) => input !== before[i]);
+    return !isSame(inputs, before);
   }
 
   /** The next call reports a change. */

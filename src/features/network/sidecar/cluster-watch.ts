@@ -94,7 +94,7 @@ export class ClusterWatch {
     this.#changes.invalidate();
   }
 
-  /** Since the last call. Cheap: it does not look at tasks. */
+  /** Since the last call. Cheap enough to poll. */
   hasChanged(): boolean {
     const peer = this.#peer;
     const leader = peer.leader();

@@ -40,18 +40,30 @@ function bed() {
 test('the copies of a healthy volume are chosen every 10 s, and in the next second after a change of the records', () => {
   const { world, plansIn } = bed();
   expect(plansIn(25)).toBe(3);
+  world.state.tables.set('volume', new Map([['db.0', {}]]));
   world.state.applied++;
   expect([plansIn(1), plansIn(5)]).toEqual([1, 0]);
 });
 
 test("a burst of other records' changes costs one plan a second, and a change of its own record is followed at once", () => {
   const { world, reconciler, settingsFor } = bed();
-  for (; world.now < 2000; world.now += 10, world.state.applied++) reconciler.run();
+  for (; world.now < 2000; world.now += 10, world.state.applied++) {
+    world.state.settings.set('other', `${world.now}`);
+    reconciler.run();
+  }
   expect(settingsFor).toHaveBeenCalledTimes(2);
   reconciler.run();
   world.volume = { ...world.volume };
   reconciler.run();
   expect(settingsFor).toHaveBeenCalledTimes(4);
+});
+
+test('a committed backup is no reason to choose them again', () => {
+  const { world, plansIn } = bed();
+  plansIn(1);
+  world.state.dataSets.set('web.0' as never, {} as never);
+  world.state.applied++;
+  expect(plansIn(5)).toBe(0);
 });
 
 test.each<[string, (world: ReturnType<typeof bed>['world']) => void]>([

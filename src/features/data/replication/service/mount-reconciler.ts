@@ -4,7 +4,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { dependentsOf } from '#core/state/groups.ts';
 import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import { type DataSetId, partsOfDataSet } from '#model/backups.ts';
-import type { LogIndex, TaskId } from '#model/ids.ts';
+import type { TaskId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { stopTimeMs } from '#model/task-hooks.ts';
@@ -16,6 +16,7 @@ import { createDamageReporter } from './damage-reports.ts';
 import { Restarts } from './restarts.ts';
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
 import { hostsOf } from '#model/task-mounts.ts';
+import { RecordChanges } from '#services/cluster-changes.ts';
 import { killReplica } from './kill-replica.ts';
 
 // Brings this machine's mounts in line with the records. Level-triggered, and only ever run on records that have been current.
@@ -45,14 +46,14 @@ function mayMount(state: ClusterState, set: DataSetId, replica: { taskId: TaskId
 /** When a plan was made, and from which records. */
 interface PlanBasis {
   readonly at: number;
-  readonly applied: LogIndex;
+  readonly records: number;
   readonly volume: VolumeRecord;
   readonly task: TaskRecord | undefined;
 }
 
 function isCurrent(plan: PlanBasis | undefined, now: PlanBasis): boolean {
   if (plan?.volume !== now.volume || plan.task !== now.task) return false;
-  return now.at < plan.at + (plan.applied === now.applied ? REPLAN_MS : FOLLOW_OTHERS_MS);
+  return now.at < plan.at + (plan.records === now.records ? REPLAN_MS : FOLLOW_OTHERS_MS);
 }
 
 class Tracked {
@@ -76,6 +77,7 @@ export class MountReconciler {
   readonly #atRest: AtRest;
   readonly #reportDamage: ReturnType<typeof createDamageReporter>;
   readonly #tracked = new Map<string, Tracked>();
+  readonly #records = new RecordChanges();
 
   constructor(ctx: ReplicationContext, atRest: AtRest) {
     this.#ctx = ctx;
@@ -178,7 +180,7 @@ export class MountReconciler {
     const { set, term } = mount;
     const { driver, mounter, link, prepared, clock } = this.#ctx;
     const state = driver.peer.state();
-    const basis = { at: clock.mono(), applied: state.applied, volume, task: ownerOf(state, set)?.task };
+    const basis = { at: clock.mono(), records: this.#records.count(state), volume, task: ownerOf(state, set)?.task };
     const isHealthy = this.#isHealthy(mount, volume);
     if (isHealthy && isCurrent(tracked.fulfilled, basis)) return;
     const update = { set, term, ...mounter.planner.settingsFor(set, volume, link.mounts, prepared.get(set)?.policy) };
