@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import { lockCode, protectFromOomKiller } from '#adapters/host/oom.ts';
 import { raisePriority } from '#adapters/host/priority.ts';
 import { retryWhileTemporary } from '#adapters/host/start-wait.ts';
+import { trimHeapWhenQuiet } from '#adapters/host/trim-heap.ts';
 import { EXIT_CONFIGURATION } from '#model/boot-protocol.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { escapeText } from '#model/terminal-text.ts';
@@ -40,6 +41,7 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
   protectFromOomKiller();
   await supervisor.start();
   lockCode();
+  trimHeapWhenQuiet();
   const code = await supervisor.finished;
   await supervisor.close();
   manager.close();

@@ -5,6 +5,7 @@ import { answerInterfacesAtOnce } from '#adapters/host/interfaces.ts';
 import { protectFromOomKiller } from '#adapters/host/oom.ts';
 import { lowerPriorityOfChildren, raisePriority } from '#adapters/host/priority.ts';
 import { awaitedCondition } from '#adapters/host/start-wait.ts';
+import { trimHeapWhenQuiet } from '#adapters/host/trim-heap.ts';
 import { withholdDescriptors } from '#adapters/process/inherited-descriptors.ts';
 import { reasonOfStop } from '#agent/departure.ts';
 import { handleFaults } from '#agent/faults.ts';
@@ -58,6 +59,7 @@ allowSlowConnections();
 raisePriority();
 lowerPriorityOfChildren();
 protectFromOomKiller();
+trimHeapWhenQuiet();
 await answerInterfacesAtOnce();
 let dataDir: string | undefined;
 try {

@@ -120,7 +120,6 @@ const PROTOTYPES = [
   'int open_by_handle_at(int, uintptr_t, int)',
   'int fcntl(int, int, int)',
   'int ioctl(int, ulong, uintptr_t)',
-  'int malloc_trim(size_t)',
 ] as const;
 type NameOf<Prototype> = Prototype extends `${string} ${infer Name}(${string}` ? Name : never;
 type Libc = Readonly<Record<NameOf<(typeof PROTOTYPES)[number]>, Call>>;
@@ -345,15 +344,6 @@ export const readAhead = (fd: number): number => libc.posix_fadvise(fd, 0, 0, PO
 /** Makes everything on the directory's file system durable, including names. */
 export function flushFilesystem(directory: number): void {
   check(libc.syncfs(directory), 'syncfs');
-}
-
-/** Returns the process's freed memory to the system. */
-export function trimHeap(): void {
-  try {
-    libc.malloc_trim(0);
-  } catch {
-    // musl has no such function, and keeps little.
-  }
 }
 
 export type { Xattr };

@@ -45,7 +45,7 @@ import { chunksOf, indexChunksOf, list, partsOf, read, readAll, walk } from './r
 import { type ChunkInlet, RemoteContent } from './remote-content.ts';
 import { renameTrees } from './renaming.ts';
 import { select } from './selection.ts';
-import { trimHeap } from './system-calls.ts';
+import { trimHeap } from '#adapters/host/trim-heap.ts';
 import { applyUpdate } from './update.ts';
 import { measureUpdate, planUpdate, type UpdateJob, type UpdatePlan, updateChunks } from './update-plan.ts';
 

@@ -2,6 +2,7 @@ import { realpathSync, rmSync, statSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { writeText } from '#adapters/host/sysfs.ts';
+import { trimHeap, trimHeapWhenQuiet } from '#adapters/host/trim-heap.ts';
 import { readProcStat } from '#adapters/process/proc-fs.ts';
 import {
   isRunning,
@@ -11,7 +12,6 @@ import {
   readProcessFile,
   writeProcessFile,
 } from '#adapters/process/process-file.ts';
-import { trimHeap } from '#storage/snapshots/system-calls.ts';
 import { Channel } from './channel.ts';
 import { type AgentCalls, type ServerCalls, controlSocket, serverPidFile } from './control.ts';
 import { abortConnections, waitsInReclaim } from './deadlock.ts';
@@ -141,6 +141,7 @@ if (!isIoFlusher()) {
   void calls.log({ level: 'warn', fields: {}, message });
 }
 writeText('/proc/self/oom_score_adj', '-1000');
+trimHeapWhenQuiet();
 await server.adoptMounts();
 const umask = process.umask(0o077);
 rmSync(socketPath, { force: true });
