@@ -32,6 +32,8 @@ function cpuMs(): number {
 
 /** Calls `release` after each period in which this process was nearly idle. */
 export function trimHeapWhenQuiet(release: () => void = trimHeap): void {
+  // Now, because loading waits for the disk, which the supervisor must not do later.
+  trim ??= load();
   let beforeMs = cpuMs();
   setInterval(() => {
     const usedMs = cpuMs() - beforeMs;
