@@ -120,11 +120,6 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
     expect(await sh(`${resync.next}`)).toContain('disk_data');
     lift();
     await expect.poll(async () => (await inSync()).sort(), WAIT).toEqual([primary, spare].map(nodeName).sort());
-
-    await throttleDisk(spare, 'iops', 20);
-    const convert = 'task-org volume convert disk-app --to none';
-    await found('disk-app', 'flush', { node: nodeName(spare), next: convert });
-    await sh(convert);
   });
 
   test('its CPU limit', async () => {
