@@ -20,11 +20,16 @@ function unmeasured({ readings, owner, machine: { name } }: Situation): string[]
 /** What slows one replica, and which causes could not be checked. */
 export function judge(situation: Situation): Slowness {
   const { volume, pauses, starvation } = situation.readings ?? {};
+  const flushes = volume ? slowFlushes(situation, volume) : [];
+  const slow = situation.others.find(({ name }) => flushes.some(({ node }) => node === name));
+  // No other finding sends the task to the machine that delays its flushes.
+  const rest: Situation = { ...situation, mayMoveTo: (node) => node !== slow?.id && situation.mayMoveTo(node) };
   const causes = [
-    ...(volume ? [...slowFlushes(situation, volume), ...resyncs(situation, volume)] : []),
-    ...(pauses ? backupPauses(situation, pauses) : []),
-    ...freezes(situation),
-    ...(starvation ? [...lackOfCpu(situation, starvation), ...lackOfMemory(situation, starvation)] : []),
+    ...flushes,
+    ...(volume ? resyncs(rest, volume) : []),
+    ...(pauses ? backupPauses(rest, pauses) : []),
+    ...freezes(rest),
+    ...(starvation ? [...lackOfCpu(rest, starvation), ...lackOfMemory(rest, starvation)] : []),
   ];
   return {
     findings: causes.map((cause) => ({ ...cause, slot: situation.slot })),

@@ -74,6 +74,9 @@ type Row = [string, Situation, { [Field in keyof Finding]?: Finding[Field] | und
 const CAUSES: Row[] = [
   ["a copy's disk", situation(flushes(41, 1, 40)), { kind: 'flush', node: 'b', ms: 41, windowMs: 45_000, explanation: says('b takes 40 ms and a ping 0.3 ms, so the cause is its disk;'), next: 'task-org node drain b' }],
   ['the network', situation(flushes(41, 1, 40, { b: 38, c: 1 })), { node: 'b', explanation: says('the cause is the network;'), next: 'task-org node drain b' }],
+  ['the network, beside two slow disks', situation(flushes(104, 48, 122, { b: 42, c: 1 })), { node: 'b', explanation: says('the cause is the network;') }],
+  ['a slow ping from a busy machine', situation(flushes(41, 1, 40, { b: 38, c: 1 }), { machine: machine('a', { cpuPercent: 99 }) }), { explanation: says('the network or busy CPUs') }],
+  ['a copy that was slow only after its resync', situation(flushes(12, 17, 397, { b: 4 })), { next: 'task-org volume ls' }],
   ['the network to every machine', situation(flushes(41, 1, 40, { b: 38, c: 38 })), { next: CONVERT, remedy: says('lose the writes') }],
   ['large flushes', situation(flushes(41, 1, 40, undefined, 4 * MIB)), { explanation: says("its disk, or the network's bandwidth") }],
   ['a copy without a ping', situation(flushes(41, 1, 40, {})), { explanation: says('answers no ping') }],
@@ -106,6 +109,11 @@ test.each(CAUSES)('finds %s', (_, given, expected) => {
   const { findings, unmeasured } = judge(given);
   expect(findings.map((one) => ({ next: undefined, ...one }))).toMatchObject([expected]);
   expect(unmeasured).toEqual([]);
+});
+
+test('no finding moves the task to the machine that another has it leave', () => {
+  const { findings } = judge(situation(flushes(41, 1, 40), frozen(90, 85, 60, 55)));
+  expect(findings.map(({ next }) => next)).toEqual(['task-org node drain b', 'task-org migrate app --to c']);
 });
 
 test('during a resync, no machine is advised to be drained', () => {

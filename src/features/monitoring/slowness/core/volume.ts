@@ -28,13 +28,17 @@ function timedCopies(situation: Situation, { copies }: VolumeReadings): Copy[] {
   return timed.sort((a, b) => b.ms - a.ms);
 }
 
-function blame({ machine, ms, bytes }: Copy, isOwn: boolean, pingMs: number | undefined): string {
-  const disk = machine.cpuPercent >= BUSY_PERCENT ? 'its disk or its busy CPUs' : 'its disk';
+/** `ownMs` is the mean of the task's own copy. Only the time beyond it delays the task, so the ping is compared with that. */
+function blame(own: Machine, { machine, ms, bytes }: Copy, ownMs: number, pingMs: number | undefined): string {
+  const isBusy = ({ cpuPercent }: Machine): boolean => cpuPercent >= BUSY_PERCENT;
+  const disk = isBusy(machine) ? 'its disk or its busy CPUs' : 'its disk';
   const took = `${machine.name} takes ${span(ms)}`;
-  if (isOwn) return `${took}, because of ${disk}`;
+  if (machine === own) return `${took}, because of ${disk}`;
   if (pingMs === undefined) return `${took}, and answers no ping`;
   const measured = `${took} and a ping ${span(pingMs)}`;
-  if (pingMs >= ms / 2) return `${measured}, so the cause is the network`;
+  // The agents answer the pings, so those wait for a CPU too.
+  const network = isBusy(machine) || isBusy(own) ? 'the network or busy CPUs' : 'the network';
+  if (pingMs >= (ms - ownMs) / 2) return `${measured}, so the cause is ${network}`;
   if (bytes < BULK_BYTES) return `${measured}, so the cause is ${disk}`;
   return `${measured}, so the cause is ${disk}, or the network's bandwidth`;
 }
@@ -78,14 +82,16 @@ export function slowFlushes(situation: Situation, volume: VolumeReadings): Cause
   const took = `a flush took ${span(ms)} on average in the last ${span(windowMs)} (${waits.count} in all)`;
   const copies = timedCopies(situation, volume);
   const [slowest] = copies;
-  if (slowest === undefined || slowest.ms < ms / 2)
+  // A far slower copy has delayed only a few of these flushes, as one does that has just ended its resync.
+  if (slowest === undefined || slowest.ms < ms / 2 || slowest.ms > 4 * ms)
     return [{ ...figures, explanation: `${took}; no copy's round trip explains that`, ...WATCH }];
   // No other copy can be blamed while the task's own disk is about as slow.
   const slow = copies.find(({ machine, ms }) => machine === situation.machine && ms >= 0.75 * slowest.ms) ?? slowest;
   const faster = copies.filter((copy) => copy.ms < 0.75 * slowest.ms);
   const pingMs = volume.pings.find(({ node }) => node === slow.machine.id)?.ms;
   const rest = copies.filter((copy) => copy !== slow).map((copy) => `${copy.machine.name} takes ${span(copy.ms)}`);
-  const explanation = [took, blame(slow, slow.machine === situation.machine, pingMs), ...rest].join('; ');
+  const ownMs = copies.find(({ machine }) => machine === situation.machine)?.ms ?? 0;
+  const explanation = [took, blame(situation.machine, slow, ownMs, pingMs), ...rest].join('; ');
   const advice = volume.copies.some(({ resync }) => resync)
     ? { ...WATCH, remedy: 'the resync shares the disks and the network; to see when it has ended' }
     : adviseOn(situation, volume, slow, faster);
