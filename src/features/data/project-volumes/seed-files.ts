@@ -66,23 +66,34 @@ export async function seedManifest(
   return snapshot && (await checksumsOf(ctx, snapshot, signal));
 }
 
-/** The files and links that `to` adds, changes or lacks. Undefined if a manifest is missing. */
+type ChangedFile = { readonly path: string; readonly mode: number };
+
+const onlyIn = (one: Manifest, other: Manifest): ChangedFile[] =>
+  [...one].flatMap(([path, { content, mode }]) =>
+    content === DIRECTORY || (other.get(path)?.content === content && other.get(path)?.mode === mode)
+      ? []
+      : { path, mode },
+  );
+
+/**
+ * The files and links that `to` adds, changes or lacks. Undefined if a manifest is missing. A saved edit of `from` is in the mount
+ * already, but the service has not started with it, so both versions are compared.
+ */
 export async function changedFiles(
   ctx: MountContext,
   from: string,
   to: string,
   signal: AbortSignal,
-): Promise<{ readonly path: string; readonly mode: number }[] | undefined> {
-  const before = await seedManifest(ctx, presentSeed(ctx.peer.state(), from), signal);
-  const after = await seedManifest(ctx, to, signal);
-  if (before === undefined || after === undefined) return undefined;
-  const onlyIn = (one: Manifest, other: Manifest) =>
-    [...one].flatMap(([path, { content, mode }]) =>
-      content === DIRECTORY || (other.get(path)?.content === content && other.get(path)?.mode === mode)
-        ? []
-        : { path, mode },
-    );
-  return [...onlyIn(before, after), ...onlyIn(after, before)];
+): Promise<ChangedFile[] | undefined> {
+  const changed: ChangedFile[][] = [];
+  for (const seed of new Set([from, presentSeed(ctx.peer.state(), from)])) {
+    if (seed === to) continue;
+    const before = await seedManifest(ctx, seed, signal);
+    const after = await seedManifest(ctx, to, signal);
+    if (before === undefined || after === undefined) return undefined;
+    changed.push(onlyIn(before, after), onlyIn(after, before));
+  }
+  return changed.flat();
 }
 
 /** The base of the merge of `seed`: what was delivered before or, for an adopted folder without a delivery, its `baseSeed`. */

@@ -17,7 +17,7 @@ const MIGRATIONS = /migrat|changelog|initdb/i;
 const WEB_SERVERS = /^(nginx|nginx-unprivileged|caddy|httpd|lighttpd|static-web-server)$/;
 const EXECUTABLE = 0o111;
 
-/** A read-only mount that gets other files. `from` and `to` are seeds. */
+/** A read-only mount of a service that restarts. `from` and `to` are seeds. */
 export interface NewFiles {
   readonly spec: TaskSpec;
   readonly mount: TaskSpec['volumes'][number];
@@ -25,7 +25,7 @@ export interface NewFiles {
   readonly to: string;
 }
 
-/** The mounts whose files the edit changes, or undefined if it changes a container in any other way. `specs` have their new pins. */
+/** The mounts whose files may change, or undefined if the edit changes a container in any other way. `specs` have their new pins. */
 export function newReadOnlyFiles(state: ClusterState, edit: Edit, specs: readonly TaskSpec[]): NewFiles[] | undefined {
   if (!clusterSupports(state, READ_ONLY_EDITS_VERSION)) return undefined;
   const found: NewFiles[] = [];
@@ -36,7 +36,7 @@ export function newReadOnlyFiles(state: ClusterState, edit: Edit, specs: readonl
     if (action !== 'update' || task === undefined || spec === undefined || hasEnded(task)) return undefined;
     const volumes = spec.volumes.map((mount, i) => {
       const from = task.spec.volumes[i]?.seed;
-      if (from === undefined || mount.seed === undefined || from === mount.seed || !isReproducible(mount)) return mount;
+      if (from === undefined || mount.seed === undefined || !isReproducible(mount)) return mount;
       found.push({ spec, mount, from, to: mount.seed });
       return { ...mount, seed: from };
     });
