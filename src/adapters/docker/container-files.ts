@@ -28,6 +28,8 @@ const LOCAL_LOGS = 'local-logs';
 
 export interface InheritanceDependencies {
   readonly api: EngineApi;
+  /** The engine's data directory. */
+  readonly rootDir: string;
   readonly owner: Owner;
   readonly state: ContainerRuntimeState;
   readonly stopped: StoppedContainers;
@@ -108,7 +110,7 @@ function sharesHostname({ HostConfig }: ContainerBody): boolean {
 
 /** `earlier`: oldest first. */
 async function takeFiles(
-  { api, stopped }: InheritanceDependencies,
+  { api, rootDir, stopped }: InheritanceDependencies,
   earlier: readonly string[],
   id: string,
   signal: AbortSignal,
@@ -126,8 +128,7 @@ async function takeFiles(
     return { ...withoutFiles('its image has changed'), ...(hasFiles && { branch: old.Id }) };
   }
   if (source !== undefined && target !== undefined) {
-    const { DockerRootDir } = (await docker.info()) as { DockerRootDir: string };
-    await linkLogs(join(DockerRootDir, 'containers'), old.Id, id).catch(ignoreEnoent);
+    await linkLogs(join(rootDir, 'containers'), old.Id, id).catch(ignoreEnoent);
     await replaceLayer(target, source);
     return { layer: { source, target } };
   }

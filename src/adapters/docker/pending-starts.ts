@@ -104,7 +104,7 @@ export class PendingStarts {
       leave = await this.#slots.acquire(signal);
       await unlessAborted(removals.waitForConflicts(replicaId, replica), signal);
       const imageMounts = await this.#deps.imageVolumes.mounts(replica, signal);
-      const inheritance = await findInheritance(this.#deps, replica, signal);
+      const inheritance = await findInheritance({ ...this.#deps, rootDir: engine.rootDir }, replica, signal);
       const remove = (id: string, cause?: unknown): Promise<void> => {
         ending.add(id);
         // An engine that did not answer may yet carry out the start. Only the removal of the container rules that out.

@@ -36,7 +36,6 @@ async function inherited(image: string, file = 'rows') {
     '/containers/json': [{ Id: 'old', Labels, State: 'exited' }],
     '/containers/old/json': inspection('old', 'first'),
     '/containers/new/json': inspection('new', image),
-    '/info': { DockerRootDir: root },
   };
   const call = vi.fn(async ({ path }: Call) => answers[path]);
   const api = { call } as unknown as EngineApi;
@@ -44,7 +43,14 @@ async function inherited(image: string, file = 'rows') {
   stopped.keeps = () => true;
   const discard = vi.fn();
   const state = { startedAt: new Map(), ended: new Map(), stopSignals: new Map() };
-  const deps = { api, owner, stopped, state, removals: { discard } } as unknown as InheritanceDependencies;
+  const deps = {
+    api,
+    rootDir: root,
+    owner,
+    stopped,
+    state,
+    removals: { discard },
+  } as unknown as InheritanceDependencies;
   const inheritance = await findInheritance(deps, replica, new AbortController().signal);
   await inheritance?.moveInto('new');
   return { api, inheritance, discard, call, rowsOf: (id: string) => readFileSync(join(root, id, file), 'utf8') };
