@@ -212,7 +212,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:arping'))('task-org uni
       expect(await taskOrg(3, 'uninstall --yes', 1)).toContain('--force');
       const output = await taskOrg(3, 'uninstall --yes --force');
       expect(output).toMatch(/kept: Docker volume taskorg-.*files/);
-      await taskOrg(1, /task-org (node rm \S+)/.exec(output)?.[1] ?? 'no next step');
+      await taskOrg(1, /task-org (node rm .+)/.exec(output)?.[1] ?? 'no next step');
     });
     await expectAllWrites();
     await taskOrg(3, 'uninstall --yes --force --volumes');

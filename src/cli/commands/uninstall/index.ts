@@ -166,11 +166,12 @@ async function uninstall(options: Options): Promise<void> {
   for (const { remove } of peerProcesses(peer)) await remove?.();
   if (service) await uninstallService(service);
   if (service) await removeIfEmpty(dirname(serviceFile()));
+  requireGone(await cleanMachine(peer, options.volumes === true));
+  // The others cannot know that its containers are gone, so they need --force.
   if (isMember)
     print(
-      `the cluster still lists this machine; on another one, run: task-org node rm ${view?.self ?? peer.nodes[0] ?? 'NAME'}`,
+      `the cluster still lists this machine; on another one, run: task-org node rm --force ${view?.self ?? peer.nodes[0] ?? 'NAME'}`,
     );
-  requireGone(await cleanMachine(peer, options.volumes === true));
 
   if (options.volumes && hasData) {
     const shared = sharedClusters(peer, others, [
