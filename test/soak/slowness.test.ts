@@ -148,7 +148,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('why a task is slow', { timeout
   });
 
   test('the pauses of backups', async () => {
-    const rewrite = 'while :; do dd if=/dev/urandom of=/data/big bs=1M count=60 conv=notrunc 2> /dev/null; done';
+    const rewrite = 'while :; do dd if=/dev/urandom of=/data/big bs=1M count=300 conv=notrunc 2> /dev/null; done';
     await up('paused', rewrite, {
       volumes: ['data:/data'],
       'x-task-org': { replication: 'none', backup: { every: '1s' } },
