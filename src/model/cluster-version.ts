@@ -16,6 +16,12 @@ export const clusterVersion = (state: HasCluster): number => state.cluster?.vers
 /** Whether every member, online or not, understands the commands, fields and messages of records version `since`. */
 export const clusterSupports = (state: HasCluster, since: number): boolean => clusterVersion(state) >= since;
 
+/**
+ * For code that runs when an entry is applied: whether the log has raised the cluster to `version` by this entry. These checks
+ * stay for ever, because a new member replays the log from its start and must reach the same state as the others.
+ */
+export const logHasReached = (state: HasCluster, version: number): boolean => clusterVersion(state) >= version;
+
 /** The master raises the version by setting this key, so that every release can decode the entry that raises it. */
 export const VERSION_SETTING = 'cluster.version';
 
