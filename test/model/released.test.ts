@@ -64,16 +64,13 @@ describe('the current schemas', () => {
     expect(found.filter((one) => !one.includes('.env.^[A-Za-z_][A-Za-z0-9_]{0,127}$'))).toEqual([]);
   });
 
-  it('give each record kind and feature command the version that introduced it', () => {
-    const { records, commands } = createCatalog(FEATURE_CORES);
-    const first = (section: keyof SchemaSet, name: string) =>
-      [...RELEASED].find(([, schemas]) => name in schemas()[section])?.[0] ?? RECORDS_VERSION;
-    const wrong = [
-      // The records of version 7 were not frozen.
-      ...[...records].filter(([prefix, { since }]) => Math.max(since, 8) !== first('records', prefix)),
-      ...[...commands].filter(([name, { since }]) => since !== first('featureCommands', name)),
-    ];
-    expect(wrong.map(([name]) => name)).toEqual([]);
+  it('give each exported record kind the version that introduced it', () => {
+    const first = (prefix: string) => [...RELEASED].find(([, schemas]) => prefix in schemas().records)?.[0];
+    const wrong = [...createCatalog(FEATURE_CORES).records.values()].filter(
+      ({ prefix, exportedSince }) =>
+        exportedSince !== undefined && exportedSince !== (first(prefix) ?? RECORDS_VERSION),
+    );
+    expect(wrong.map(({ prefix }) => prefix)).toEqual([]);
   });
 
   it('leave no part of a command unchecked, where a new field would pass a frozen schema', () => {

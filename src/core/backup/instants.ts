@@ -111,7 +111,6 @@ export function rootAtInstant(set: DataSetRecord | undefined, { index, at }: Ins
 /** Marks one backup of each data set as part of a common instant: all of them or none. */
 export const recordInstant = defineCommand({
   name: 'backup.instant',
-  since: INSTANTS_VERSION,
   schema: Closed({
     at: WallSchema,
     backups: Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema }), { maxItems: MAX_INSTANT_SETS }),

@@ -12,12 +12,7 @@ import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { Closed, GenerationSchema, SlotNumber, TaskIdSchema } from '#model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
-import {
-  describeRestore,
-  RESTORE_REPORT_VERSION,
-  type RestoreReport,
-  RestoreReportSchema,
-} from '#model/restore-report.ts';
+import { describeRestore, type RestoreReport, RestoreReportSchema } from '#model/restore-report.ts';
 import { UNDO_POINTS_VERSION } from '#model/undo-points.ts';
 
 /** False for a move, whose previous replica handed everything over, and for a start on the machine's own data. */
@@ -44,7 +39,6 @@ function recordFailover(change: Change, task: TaskRecord, slot: number, report: 
 /** Records a restore report on the slot, in the task's history, as an event, and with the data if it is of a failover. No decision depends on it. */
 export const recordRestore = defineCommand({
   name: 'backup.restored',
-  since: RESTORE_REPORT_VERSION,
   schema: Closed({
     taskId: TaskIdSchema,
     slot: SlotNumber,

@@ -21,7 +21,6 @@ const mayRun = (state: ClusterState, { state: slotState }: SlotRecord): boolean 
  */
 export const recordSaved = defineCommand({
   name: 'backup.saved',
-  since: SAVED_VERSION,
   schema: Closed({ taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema }),
   apply(change, { taskId, slot: index, generation }) {
     const task = change.state.tasks.get(taskId);

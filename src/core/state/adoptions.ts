@@ -102,8 +102,7 @@ export type Adoption = Static<typeof Adoption>;
 export const adoptions = defineRecord({
   prefix: 'adoption',
   schema: Adoption,
-  since: ADOPTION_VERSION,
-  exported: true,
+  exportedSince: ADOPTION_VERSION,
   restorable: true,
 });
 

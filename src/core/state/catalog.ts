@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import { clusterSupports, FIRST_RELEASED_VERSION } from '#model/cluster-version.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import type { FeatureCommand } from '#model/commands.ts';
 import { type Checked, Closed, Str } from '#model/record-schemas.ts';
 import { RECORD_SCHEMAS } from '#model/records.ts';
@@ -20,12 +20,16 @@ import { dropTrash, TRASH_RECORDS } from './trash.ts';
 /** Restores one exported record. An existing one is kept. */
 export const importRecord = defineCommand({
   name: 'record.import',
-  since: 8,
   schema: Closed({ key: Str(1024), value: Type.Unknown() }),
   apply: ({ state, puts }, { key, value }) => {
     const { prefix, id } = splitKey(key);
     const kind = state.catalog.records.get(prefix);
-    if (!kind?.exported || !clusterSupports(state, kind.since) || id === '' || !kind.check(value).ok)
+    if (
+      kind?.exportedSince === undefined ||
+      !clusterSupports(state, kind.exportedSince) ||
+      id === '' ||
+      !kind.check(value).ok
+    )
       return refused('refused', `the record ${key} cannot be imported at this cluster version`);
     if (tableOf(state, prefix).has(id)) return refused('already_exists', `the record ${key} exists already`);
     tableOf(state, prefix).set(id, value);
@@ -35,9 +39,7 @@ export const importRecord = defineCommand({
 });
 
 const KERNEL: StateExtension = {
-  records: Object.entries(RECORD_SCHEMAS).map(([prefix, schema]) =>
-    defineRecord({ prefix, schema, since: prefix === 'version' ? 8 : FIRST_RELEASED_VERSION }),
-  ),
+  records: Object.entries(RECORD_SCHEMAS).map(([prefix, schema]) => defineRecord({ prefix, schema })),
   commands: [importRecord],
 };
 

@@ -13,7 +13,6 @@ import type { ClusterState } from './types.ts';
 export const closedStacks = defineRecord({
   prefix: 'stack-closed',
   schema: Type.Union([Type.Literal(true), Closed({ offline: Type.Array(Str(128)) })]),
-  since: 11,
 });
 
 export const isClosedToClients = (state: ClusterState, { stack }: Pick<TaskSpec, 'stack'>): boolean =>

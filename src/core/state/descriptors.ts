@@ -29,17 +29,15 @@ export function tableOf(state: ClusterState, prefix: string): Map<string, unknow
 export function defineRecord<S extends TSchema>(definition: {
   readonly prefix: string;
   readonly schema: S;
-  readonly since: number;
-  readonly exported?: boolean;
+  readonly exportedSince?: number;
   /** A removal that uses the trash keeps it there, and a restore puts it back. */
   readonly restorable?: boolean;
 }): RecordTable<Static<S>> {
-  const { prefix, schema, since, exported = false, restorable = false } = definition;
+  const { prefix, schema, exportedSince, restorable = false } = definition;
   const all = (state: ClusterState) => (state.tables.get(prefix) ?? NONE) as ReadonlyMap<string, Static<S>>;
   return {
     prefix,
-    since,
-    exported,
+    exportedSince,
     schema,
     check: checker(schema),
     all,
@@ -59,16 +57,14 @@ export function defineRecord<S extends TSchema>(definition: {
 export function defineCommand<S extends TSchema>(definition: {
   readonly name: string;
   readonly schema: S;
-  readonly since: number;
   readonly leaderOnly?: boolean;
   readonly affectsPlacement?: true;
   readonly begins?: CommandDescriptor<Static<S>>['begins'];
   readonly apply: (change: Change, body: Static<S>) => ApplyResult;
 }): CommandDescriptor<Static<S>> {
-  const { name, schema, since, leaderOnly = false, affectsPlacement, begins, apply } = definition;
+  const { name, schema, leaderOnly = false, affectsPlacement, begins, apply } = definition;
   return {
     name,
-    since,
     leaderOnly,
     ...(affectsPlacement && { affectsPlacement }),
     ...(begins && { begins }),

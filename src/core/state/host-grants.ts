@@ -30,7 +30,6 @@ export type Grant = Static<typeof Grant>;
 /** The grants for every task, by node id or `ALL_MACHINES`. An emptied record stays, so that `index` never decreases. */
 export const hostGrants = defineRecord({
   prefix: 'host-grant',
-  since: GRANTS_VERSION,
   schema: Closed({ grants: Type.Array(Grant, { maxItems: HOST_ACCESS_LIMITS.grantsPerRecord }), index: Whole() }),
 });
 
@@ -48,9 +47,8 @@ export type OwnGrants = Static<typeof OwnGrants>;
 /** The grants of one stack or lone task, by `granteeId`. They may precede it, and outlast it until its data is deleted. */
 export const ownGrants = defineRecord({
   prefix: 'own-grant',
-  since: OWN_GRANTS_VERSION,
+  exportedSince: OWN_GRANTS_VERSION,
   schema: OwnGrants,
-  exported: true,
   restorable: true,
 });
 

@@ -21,7 +21,6 @@ const READ_PINS_VERSION = 15;
 /** By `NAME.SLOT`. */
 export const hostPins = defineRecord({
   prefix: 'host-pin',
-  since: 8,
   restorable: true,
   schema: Closed({
     task: Str(63),

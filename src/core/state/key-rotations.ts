@@ -19,7 +19,7 @@ export const KeyRotation = Closed({
 });
 export type KeyRotation = Static<typeof KeyRotation>;
 
-export const keyRotations = defineRecord({ prefix: 'key-rotation', schema: KeyRotation, since: KEY_ROTATION_VERSION });
+export const keyRotations = defineRecord({ prefix: 'key-rotation', schema: KeyRotation });
 
 /** Oldest first. */
 export const rotationsOf = (state: ClusterState): KeyRotation[] =>

@@ -110,7 +110,6 @@ export function operationRefusal(state: ClusterState, command: Command): Refusal
 
 export const cancelOperation = defineCommand({
   name: 'operation.cancel',
-  since: OPERATIONS_VERSION,
   schema: Closed({ id: Str(256) }),
   apply: (change, { id }) => {
     const operation = listOperations(change.state).find((one) => one.id === id);

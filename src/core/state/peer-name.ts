@@ -10,12 +10,11 @@ const MAX_FORMER_NAMES = 256;
 /** The names of removed machines, by id. Decisions, backups and settings go on referring to them. */
 export const formerNames = defineRecord({
   prefix: 'former-name',
-  since: 11,
   schema: Closed({ name: Str(128), index: Whole() }),
 });
 
 export function rememberName(change: Change, { nodeId, name }: PeerRecord): void {
-  if (!clusterSupports(change.state, formerNames.since)) return;
+  if (!clusterSupports(change.state, 11)) return;
   formerNames.put(change, nodeId, { name, index: change.index });
   const newestFirst = [...formerNames.all(change.state)].sort(([, a], [, b]) => b.index - a.index);
   for (const [id] of newestFirst.slice(MAX_FORMER_NAMES)) formerNames.delete(change, id);

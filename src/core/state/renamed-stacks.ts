@@ -10,7 +10,6 @@ export const RENAME_VERSION = 15;
  */
 export const renamedStacks = defineRecord({
   prefix: 'stack-renamed',
-  since: RENAME_VERSION,
   schema: Closed({ to: Str(63), volumes: Type.Record(Type.String(), Str(63)) }),
 });
 

@@ -33,7 +33,6 @@ export type Replacement = Static<typeof ReplacementSchema>;
 
 export const replacements = defineRecord({
   prefix: 'data-replacement',
-  since: REPLACEMENT_VERSION,
   schema: ReplacementSchema,
 });
 

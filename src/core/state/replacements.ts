@@ -4,7 +4,7 @@ import { Closed, ReplacementId } from '#model/record-schemas.ts';
 import { taskDesire } from './apply-tasks.ts';
 import { addEvent } from './change.ts';
 import { defineCommand } from './descriptors.ts';
-import { keeps, kind, REPLACEMENT_VERSION, type Replacement, replacements, Tasks, What } from './replacement-record.ts';
+import { keeps, kind, type Replacement, replacements, Tasks, What } from './replacement-record.ts';
 import { OK, refused } from './results.ts';
 import type { Change, ClusterState, Operation } from './types.ts';
 import type { OperationKind } from '#model/operations.ts';
@@ -52,7 +52,6 @@ const OUTDATED = refused(
 /** Stops nothing yet. `keepStopped`: tasks that are not to be started afterwards, although they are running now. */
 export const beginReplacement = defineCommand({
   name: 'replacement.begin',
-  since: REPLACEMENT_VERSION,
   schema: Closed({ id: ReplacementId, what: What, kind, keeps, tasks: Tasks, keepStopped: Tasks }),
   // An update has a record of its own, and begins with the entry that changes its images.
   begins: (_state, { id, kind, tasks }, driver) =>
@@ -71,7 +70,6 @@ export const beginReplacement = defineCommand({
 
 export const stopForReplacement = defineCommand({
   name: 'replacement.stop',
-  since: REPLACEMENT_VERSION,
   schema: Closed({ id: ReplacementId, tasks: Tasks }),
   apply: (change, { id, tasks }) => {
     const record = replacements.get(change.state, id);
@@ -85,7 +83,6 @@ export const stopForReplacement = defineCommand({
 /** Starts the tasks again. A task that another replacement keeps stopped is started when that one ends. */
 export const endReplacement = defineCommand({
   name: 'replacement.end',
-  since: REPLACEMENT_VERSION,
   schema: Closed({ id: ReplacementId }),
   apply: (change, { id }) => {
     const record = replacements.get(change.state, id);

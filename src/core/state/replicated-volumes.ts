@@ -4,7 +4,6 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
-import { REPLICATION_VERSION } from '#model/task-replication.ts';
 import { defineRecord } from './descriptors.ts';
 import type { Change, ClusterState } from './types.ts';
 
@@ -61,7 +60,6 @@ export type VolumeRecord = Static<typeof VolumeRecordSchema>;
 /** By data set. */
 export const replicatedVolumes = defineRecord({
   prefix: 'replicated-volume',
-  since: REPLICATION_VERSION,
   schema: VolumeRecordSchema,
   restorable: true,
 });
@@ -69,7 +67,6 @@ export const replicatedVolumes = defineRecord({
 /** By id: volumes whose copies may be deleted. A copy of any other unknown volume is saved as a branch first. */
 export const discardedVolumes = defineRecord({
   prefix: 'discarded-volume',
-  since: REPLICATION_VERSION,
   schema: Closed({ index: Whole() }),
 });
 

@@ -16,7 +16,6 @@ export const OVERLOAD_LEASE_VERSION = 12;
 /** The record states this length, so releases need not agree on it. */
 export const OVERLOAD_LEASE_MS = 12_000;
 
-const since = RESTART_LEASE_VERSION;
 const Id = Str(256);
 /** Present in an overload lease, and absent in a restart lease. Since version 12. */
 const overloadMs = Type.Optional(Whole(1, RESTART_LEASE_MS));
@@ -24,13 +23,11 @@ const overloadMs = Type.Optional(Whole(1, RESTART_LEASE_MS));
 /** By an id that no other run of any peer uses. A record outlives its peer's removal. `index`: of its log entry. */
 export const restartLeases = defineRecord({
   prefix: 'restart-lease',
-  since,
   schema: Closed({ node: NodeIdSchema, index: Whole(), overloadMs }),
 });
 
 export const beginRestartLease = defineCommand({
   name: 'restart-lease.begin',
-  since,
   schema: Closed({ id: Id, overloadMs }),
   apply: (change, { id, ...length }) => {
     if (restartLeases.get(change.state, id) === undefined)
@@ -41,7 +38,6 @@ export const beginRestartLease = defineCommand({
 
 export const endRestartLease = defineCommand({
   name: 'restart-lease.end',
-  since,
   schema: Closed({ id: Id }),
   apply: (change, { id }) => {
     restartLeases.delete(change, id);

@@ -39,11 +39,10 @@ const StackEvent = Closed({
 });
 export type StackEvent = Static<typeof StackEvent>;
 
-const STORED = { since: STACK_EVENTS_VERSION, restorable: true };
 /** By stack, oldest first. */
-export const stackEvents = defineRecord({ prefix: 'stack-events', schema: Type.Array(StackEvent), ...STORED });
+export const stackEvents = defineRecord({ prefix: 'stack-events', schema: Type.Array(StackEvent), restorable: true });
 /** The key is `STACK:DIGEST`. */
-export const stackEventSpecs = defineRecord({ prefix: 'stack-event-spec', schema: TaskSpec, ...STORED });
+export const stackEventSpecs = defineRecord({ prefix: 'stack-event-spec', schema: TaskSpec, restorable: true });
 
 export const eventsOf = (state: ClusterState, stack: string): readonly StackEvent[] =>
   stackEvents.get(state, stack) ?? [];

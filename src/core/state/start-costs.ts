@@ -1,4 +1,3 @@
-import { START_QUEUE_VERSION } from '#model/cause.ts';
 import type { TaskId } from '#model/ids.ts';
 import { Closed, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 import { putTask } from './change.ts';
@@ -23,7 +22,6 @@ export function isNewStartCost(state: ClusterState, { taskId, cpuMs }: StartCost
 
 export const recordStartCost = defineCommand({
   name: 'task.start-cost',
-  since: START_QUEUE_VERSION,
   schema: Closed({ taskId: TaskIdSchema, cpuMs: Whole() }),
   apply(change, { taskId, cpuMs }) {
     const task = change.state.tasks.get(taskId);

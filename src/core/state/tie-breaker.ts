@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Bytes, Closed, Null, Str } from '#model/record-schemas.ts';
-import { TIE_BREAKER_VERSION as since, TieBreakerId } from '#model/tie-breaker.ts';
+import { TieBreakerId } from '#model/tie-breaker.ts';
 import { defineCommand, defineRecord } from './descriptors.ts';
 import { OK } from './results.ts';
 import type { ClusterState } from './types.ts';
@@ -17,7 +17,7 @@ export const TieBreakerRecord = Closed({
 export type TieBreakerRecord = Static<typeof TieBreakerRecord>;
 
 /** It is not exported: a restored cluster has other machines, which must test the store again. */
-export const tieBreakers = defineRecord({ prefix: 'tie-breaker', since, schema: TieBreakerRecord });
+export const tieBreakers = defineRecord({ prefix: 'tie-breaker', schema: TieBreakerRecord });
 const KEY = 'cluster';
 
 export const tieBreakerOf = (state: ClusterState): TieBreakerRecord | undefined => tieBreakers.get(state, KEY);
@@ -28,7 +28,6 @@ export const copiesExpected = (state: ClusterState, copies: number): number =>
 
 export const setTieBreaker = defineCommand({
   name: 'tie-breaker.set',
-  since,
   schema: Closed({ store: Null(TieBreakerRecord) }),
   apply: (change, { store }) => {
     if (store === null) tieBreakers.delete(change, KEY);

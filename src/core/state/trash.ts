@@ -33,7 +33,6 @@ export const TRASH_VERSION = 14;
 /** From this records version, the trash also takes single backups, the data of removed tasks, secrets and configs. */
 export const TRASHED_PARTS_VERSION = 15;
 export const TRASH_LIMITS = { keepMs: 7 * 86_400_000, entries: 5000, droppedAtOnce: 500 } as const;
-const since = TRASH_VERSION;
 
 /** The log index of the removal. */
 export const TrashId = Type.String({ pattern: '^[0-9]{1,16}$' });
@@ -51,20 +50,18 @@ const TrashEntry = Closed({
 export type TrashEntry = Static<typeof TrashEntry>;
 
 /** By id. The keys of the other tables are that id, a slash, and the key that the record had. */
-export const trashEntries = defineRecord({ prefix: 'trash', since, schema: TrashEntry });
-export const trashedTasks = defineRecord({ prefix: 'trash-task', since, schema: TaskSpec });
+export const trashEntries = defineRecord({ prefix: 'trash', schema: TrashEntry });
+export const trashedTasks = defineRecord({ prefix: 'trash-task', schema: TaskSpec });
 export const trashedData = defineRecord({
   prefix: 'trash-data',
-  since,
   schema: Type.Unsafe<DataSetRecord>(RECORD_SCHEMAS.data),
 });
 const trashedVolumes = defineRecord({
   prefix: 'trash-volume',
-  since,
   schema: Type.Unsafe<VolumeRecord>(replicatedVolumes.schema),
 });
 /** Any other `restorable` record, with its prefix. It is checked against its own schema when it comes back. */
-const trashedRecords = defineRecord({ prefix: 'trash-record', since, schema: Type.Unknown() });
+const trashedRecords = defineRecord({ prefix: 'trash-record', schema: Type.Unknown() });
 
 const CONTENTS = [trashedTasks, trashedData, trashedVolumes, trashedRecords];
 export const TRASH_RECORDS = [trashEntries, ...CONTENTS];
@@ -253,7 +250,6 @@ const WHY = { expired: 'after seven days', space: 'because a machine needs the s
 /** Deletes entries for good. Unknown ids are ignored, so a repeat changes nothing. */
 export const dropTrash = defineCommand({
   name: 'trash.drop',
-  since,
   schema: Closed({
     ids: Type.Array(Str(32), { maxItems: TRASH_LIMITS.droppedAtOnce }),
     cause: Type.Enum(['expired', 'space', 'emptied']),

@@ -78,18 +78,14 @@ export interface Change {
 export interface RecordDescriptor {
   /** Its keys are `PREFIX/ID`. */
   readonly prefix: string;
-  /** First records version that has it. */
-  readonly since: number;
-  /** Included in `backup export --all`, and imported by `cluster restore`. */
-  readonly exported: boolean;
+  /** Set if `backup export --all` includes it: the first records version at which `cluster restore` can import it. */
+  readonly exportedSince: number | undefined;
   readonly schema: TSchema;
   check(value: unknown): Checked<unknown>;
 }
 
 export interface CommandDescriptor<T = unknown> {
   readonly name: string;
-  /** First records version that has it. It is refused at proposal until the cluster is at that version. */
-  readonly since: number;
   /** Refused when another peer forwards it: only the leader's controllers may decide it. */
   readonly leaderOnly: boolean;
   /** Slots that wait may fit a machine afterwards, so the master tries them again. */
@@ -105,6 +101,7 @@ export interface CommandDescriptor<T = unknown> {
 
 /** Runs after each successful command, in the same change, to keep a feature's records in step with others. Must be cheap. */
 export interface ApplyHook {
+  /** Entries before this records version are applied without the hook. */
   readonly since: number;
   run(change: Change, command: Command): void;
   /** May adjust the record of an accepted update that would replace the task's replicas, before it is stored. */

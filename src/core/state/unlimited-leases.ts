@@ -20,7 +20,6 @@ import type { ClusterState } from './types.ts';
 
 export const UNLIMITED_LEASE_VERSION = 15;
 
-const since = UNLIMITED_LEASE_VERSION;
 const Id = Str(256);
 
 const UnlimitedLease = Closed({
@@ -34,7 +33,7 @@ const UnlimitedLease = Closed({
 export type UnlimitedLease = Static<typeof UnlimitedLease>;
 
 /** By an id that is never used again. A record outlives its task. */
-export const unlimitedLeases = defineRecord({ prefix: 'unlimited-lease', since, schema: UnlimitedLease });
+export const unlimitedLeases = defineRecord({ prefix: 'unlimited-lease', schema: UnlimitedLease });
 
 /** The records that hold. The removal of their machine voids the others, as does a forced recovery. */
 export function unlimitedLeasesInForce(state: ClusterState): [id: string, lease: UnlimitedLease][] {
@@ -95,7 +94,6 @@ export function describeUnlimitedLease(state: ClusterState, node: NodeId): strin
 
 export const beginUnlimitedLease = defineCommand({
   name: 'unlimited-lease.begin',
-  since,
   schema: Closed({ id: Id, taskId: TaskIdSchema, slot: Whole(), generation: GenerationSchema }),
   apply: (change, { id, ...key }) => {
     const { state, by: node } = change;
@@ -113,7 +111,6 @@ export const beginUnlimitedLease = defineCommand({
 /** Proposed by the holder, or for a machine that an operator has named dead. It also deletes the records that are void. */
 export const endUnlimitedLeases = defineCommand({
   name: 'unlimited-lease.end',
-  since,
   affectsPlacement: true,
   schema: Closed({ ids: Type.Array(Id, { maxItems: 4096 }) }),
   apply: (change, { ids }) => {

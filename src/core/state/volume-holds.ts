@@ -1,7 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Closed, ExitCode, NodeIdSchema, WallSchema, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { ONE_OFFS_SINCE } from '#model/task-one-off.ts';
 import { TaskSpec } from '#model/task-spec.ts';
 import { defineRecord } from './descriptors.ts';
 import type { ClusterState } from './types.ts';
@@ -31,7 +30,7 @@ const VolumeHold = Closed({
 export type VolumeHold = Static<typeof VolumeHold>;
 
 /** By task id. */
-export const volumeHolds = defineRecord({ prefix: 'volume-hold', schema: VolumeHold, since: ONE_OFFS_SINCE });
+export const volumeHolds = defineRecord({ prefix: 'volume-hold', schema: VolumeHold });
 
 /** The spec that the user gave the task, also during a hold. */
 export const ownSpec = (state: ClusterState, { id, spec }: TaskRecord): TaskSpec =>

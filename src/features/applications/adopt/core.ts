@@ -20,7 +20,6 @@ export const Outcome = Type.Enum(['cancelled', 'failed', 'adopted'], {
 /** Ends an attempt. The command has no effect in the wrong phase, so the proposer must read the record afterwards. */
 export const endAdoption = defineCommand({
   name: 'adoption.end',
-  since,
   schema: Closed({ stack: StackName, attempt: Attempt, outcome: Outcome }),
   apply: (change, { stack, attempt, outcome }) => {
     const { state, by, at } = change;

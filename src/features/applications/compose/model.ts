@@ -64,8 +64,7 @@ export type StackRecord = Static<typeof StackRecord>;
 export const stacks = defineRecord({
   prefix: 'stack',
   schema: StackRecord,
-  since: 8,
-  exported: true,
+  exportedSince: 8,
   restorable: true,
 });
 
@@ -73,7 +72,6 @@ export const stacks = defineRecord({
 export const stagedParts = defineRecord({
   prefix: 'stack-part',
   schema: Closed({ at: Whole(), specs: StackSpecs }),
-  since: 8,
 });
 
 /** Sorted by name. A task's `stack` field alone makes it a member. */

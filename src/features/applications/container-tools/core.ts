@@ -22,8 +22,7 @@ const Hostname = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,63}$' });
 export const keptHostnames = defineRecord({
   prefix: 'hostname',
   schema: Closed({ hostname: Hostname }),
-  since: HOSTNAMES_VERSION,
-  exported: true,
+  exportedSince: HOSTNAMES_VERSION,
 });
 
 /** Undefined if the task sets its own, or the engine chooses it. */
@@ -41,7 +40,6 @@ export function withSlotHostname(state: ClusterState, replica: DesiredReplica): 
 /** Makes the name of a slot's newest container the slot's own. The first one that is recorded stays. */
 export const keepHostname = defineCommand({
   name: 'hostname.keep',
-  since: HOSTNAMES_VERSION,
   schema: Closed({ taskId: TaskIdSchema, slot: Whole(), generation: GenerationSchema, hostname: Hostname }),
   apply: (change, { taskId, slot, generation, hostname }) => {
     const task = change.state.tasks.get(taskId);

@@ -189,12 +189,11 @@ export const Link = Closed({
 });
 export type Link = Static<typeof Link>;
 
-const EXPORTED = { since: GIT_VERSION, exported: true };
 // The key of these two tables is the repository's name.
-export const repositories = defineRecord({ prefix: 'git-repository', schema: Repository, ...EXPORTED });
-export const fetchStates = defineRecord({ prefix: 'git-fetch', schema: FetchState, since: GIT_VERSION });
+export const repositories = defineRecord({ prefix: 'git-repository', schema: Repository, exportedSince: 13 });
+export const fetchStates = defineRecord({ prefix: 'git-fetch', schema: FetchState });
 /** The key is the stack's name. */
-export const links = defineRecord({ prefix: 'git-stack', schema: Link, ...EXPORTED });
+export const links = defineRecord({ prefix: 'git-stack', schema: Link, exportedSince: 13 });
 
 export const FoundStack = Closed({ stack: StackName, path: RepositoryPath, digest: Digest, sharedName: SharedName });
 export type FoundStack = Static<typeof FoundStack>;

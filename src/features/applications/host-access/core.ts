@@ -5,7 +5,6 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import {
   ALL_MACHINES,
   fitsRecord,
-  GRANTS_VERSION,
   GrantEntries,
   granteeId,
   grantsOf,
@@ -21,7 +20,6 @@ import type { Change } from '#core/state/types.ts';
 import { Closed } from '#model/closed.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
-import { HOST_PATHS_VERSION } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { NodeIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
@@ -30,7 +28,6 @@ import { AbsolutePath } from '#model/task-container.ts';
 /** The operator says which machine has the data that a task writes. The task need not exist yet. */
 export const pinTask = defineCommand({
   name: 'host-paths.pin',
-  since: HOST_PATHS_VERSION,
   schema: Closed({
     task: Str(63),
     replicas: Whole(0, LIMITS.replicasPerTask),
@@ -61,7 +58,6 @@ const machinesNamed = ({ state }: Change, node: NodeId | null): string | undefin
 /** Changes what machines allow every task. */
 export const changeGrants = defineCommand({
   name: 'host-grants.change',
-  since: GRANTS_VERSION,
   schema: Closed(GRANT_CHANGE),
   apply: (change, { action, node, entries, isLocal }) => {
     const subject = machinesNamed(change, node);
@@ -101,7 +97,6 @@ const withoutEntries = (scopes: OwnGrants['scopes'], node: NodeId | null, remove
 /** Changes what machines allow one stack or lone task, which need not exist yet. */
 export const changeOwnGrants = defineCommand({
   name: 'host-grants.change-own',
-  since: OWN_GRANTS_VERSION,
   schema: Closed({ ...GRANT_CHANGE, grantee: Closed({ kind: Type.Enum(['stack', 'task']), name: Str(63) }) }),
   apply: (change, { action, node, entries, isLocal, grantee }) => {
     const { state } = change;

@@ -14,11 +14,10 @@ export const PULL_TIMES_SINCE = 9;
 const MAX_PULL_TIMES = 1000;
 
 /** When each image was last pulled on request, by the SHA-256 of its normalized name. */
-export const pullTimes = defineRecord({ prefix: 'image-pull', schema: Whole(), since: PULL_TIMES_SINCE });
+export const pullTimes = defineRecord({ prefix: 'image-pull', schema: Whole() });
 
 export const recordPull = defineCommand({
   name: 'image.pulled',
-  since: PULL_TIMES_SINCE,
   schema: Closed({ key: Type.String({ pattern: '^[0-9a-f]{64}$' }) }),
   apply: (change, { key }) => {
     pullTimes.put(change, key, change.at);

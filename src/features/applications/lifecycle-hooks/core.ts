@@ -6,13 +6,11 @@ import { preStartStatus, servesSlot } from '#core/state/pre-start.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { Closed, GenerationSchema, TaskIdSchema, Whole } from '#model/record-schemas.ts';
-import { HOOKS_VERSION } from '#model/task-hooks.ts';
 import { isSameService } from '#core/state/restarts.ts';
 
 /** Reserves the task's `preStart` steps for one replica or, with `hasSucceeded`, records that they are done. */
 export const recordPreStart = defineCommand({
   name: 'task.pre-start',
-  since: HOOKS_VERSION,
   schema: Closed({
     taskId: TaskIdSchema,
     slot: Whole(),

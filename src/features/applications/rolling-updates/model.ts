@@ -53,11 +53,11 @@ const Revision = Type.Object({
 export type Revision = Static<typeof Revision>;
 
 /** By task id, while an update is under way or paused. */
-export const rollouts = defineRecord({ prefix: 'rollout', schema: Rollout, since: 8 });
+export const rollouts = defineRecord({ prefix: 'rollout', schema: Rollout });
 /** By task id, oldest first; the last is the current one. Absent until the first update. */
-export const histories = defineRecord({ prefix: 'history', schema: Type.Array(Revision), since: 8 });
+export const histories = defineRecord({ prefix: 'history', schema: Type.Array(Revision) });
 /** By `TASKID.REVISION`, for all revisions but the current one. */
-export const revisionSpecs = defineRecord({ prefix: 'revision-spec', schema: TaskSpec, since: 8 });
+export const revisionSpecs = defineRecord({ prefix: 'revision-spec', schema: TaskSpec });
 
 /** Every spec that runs, or that a rollback may run again. */
 export const specsInUse = (state: ClusterState): TaskSpec[] => [

@@ -20,7 +20,6 @@ export const isSameSecret = (a: SecretRecord, b: SecretRecord): boolean =>
 
 export const createSecret = defineCommand({
   name: 'secret.create',
-  since: 8,
   schema: Closed({ kind: Kind, record: SecretRecord, replace: Type.Boolean() }),
   apply: (change, { kind, record, replace }) => {
     const table = SECRET_TABLES[kind];
@@ -46,7 +45,6 @@ export const createSecret = defineCommand({
 
 export const removeSecret = defineCommand({
   name: 'secret.remove',
-  since: 8,
   schema: Closed({ kind: Kind, name: SecretName, trash: Type.Optional(Type.Literal(true)) }),
   apply: (change, { kind, name, trash }) => {
     // A repeated command has no effect.

@@ -51,8 +51,8 @@ export const SecretView = Type.Object({
 export type SecretView = Static<typeof SecretView>;
 
 export const SECRET_TABLES = {
-  secret: defineRecord({ prefix: 'secret', schema: SecretRecord, since: 8, exported: true, restorable: true }),
-  config: defineRecord({ prefix: 'config', schema: SecretRecord, since: 8, exported: true, restorable: true }),
+  secret: defineRecord({ prefix: 'secret', schema: SecretRecord, exportedSince: 8, restorable: true }),
+  config: defineRecord({ prefix: 'config', schema: SecretRecord, exportedSince: 8, restorable: true }),
 };
 
 /**

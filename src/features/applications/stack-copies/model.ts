@@ -85,7 +85,7 @@ export const StackCopy = Closed({
 export type StackCopy = Static<typeof StackCopy>;
 
 /** By the copy's name. The record and the copy's tasks are added and removed together. */
-export const stackCopies = defineRecord({ prefix: 'stack-copy', schema: StackCopy, since });
+export const stackCopies = defineRecord({ prefix: 'stack-copy', schema: StackCopy });
 
 /** Which data a copy starts from. Without any field, the newest backups in the cluster. */
 export const DataChoice = Closed({
@@ -145,13 +145,12 @@ export type PendingCheck = Static<typeof PendingCheck>;
 export const checkSchedules = defineRecord({
   prefix: 'stack-check-schedule',
   schema: CheckSchedule,
-  since,
-  exported: true,
+  exportedSince: since,
   restorable: true,
 });
 /** A check that waits for its turn, or runs. */
-export const pendingChecks = defineRecord({ prefix: 'stack-checking', schema: PendingCheck, since });
-export const stackChecks = defineRecord({ prefix: 'stack-check', schema: StackChecks, since });
+export const pendingChecks = defineRecord({ prefix: 'stack-checking', schema: PendingCheck });
+export const stackChecks = defineRecord({ prefix: 'stack-check', schema: StackChecks });
 export const FailureLog = Closed({
   at: Type.Integer({ minimum: 0, description: 'epoch ms' }),
   purpose: Purpose,
@@ -161,7 +160,6 @@ export const FailureLog = Closed({
 export const failureLogs = defineRecord({
   prefix: 'stack-copy-log',
   schema: Type.Array(FailureLog, { maxItems: 2 }),
-  since,
 });
 
 /** The last check of the stack's newest backups, whatever its outcome. `status` and alerts report this one. */

@@ -1,6 +1,5 @@
 import { type Static, Type } from 'typebox';
 import { defineRecord } from '#core/state/descriptors.ts';
-import { RENAME_VERSION } from '#core/state/renamed-stacks.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
 import { TaskSpec } from '#model/task-spec.ts';
 import { FilesRef } from '#features/applications/compose/model.ts';
@@ -23,7 +22,6 @@ export const Replacements = Type.Array(Replacement, { maxItems: 4096 });
 /** By `ID.PART`. They have no effect until a rename names them. */
 export const renameParts = defineRecord({
   prefix: 'stack-rename-part',
-  since: RENAME_VERSION,
   schema: Closed({ at: Whole(), items: Replacements }),
 });
 

@@ -205,24 +205,22 @@ const StackUpdates = Closed({
 export const stackUpdates = defineRecord({
   prefix: 'stack-update',
   schema: StackUpdates,
-  since: UPDATES_VERSION,
   restorable: true,
 });
 /** The update that is under way. It moves to `stackUpdates` when it ends. */
-export const activeUpdates = defineRecord({ prefix: 'stack-updating', schema: Update, since: UPDATES_VERSION });
+export const activeUpdates = defineRecord({ prefix: 'stack-updating', schema: Update });
 export const updateSchedules = defineRecord({
   prefix: 'stack-update-schedule',
   schema: StoredSchedule,
   restorable: true,
-  since: UPDATES_VERSION,
-  exported: true,
+  exportedSince: UPDATES_VERSION,
 });
 
 // The key of these two tables is `STACK:TASK`.
 /** The specs that an edit creates or changes, until its update ends. */
-export const editedSpecs = defineRecord({ prefix: 'stack-update-spec', schema: TaskSpec, since: EDITS_VERSION });
+export const editedSpecs = defineRecord({ prefix: 'stack-update-spec', schema: TaskSpec });
 /** The specs that the last edit changed or removed, for as long as it can be undone. */
-export const earlierSpecs = defineRecord({ prefix: 'stack-undo-spec', schema: TaskSpec, since: EDITS_VERSION });
+export const earlierSpecs = defineRecord({ prefix: 'stack-undo-spec', schema: TaskSpec });
 
 /** The tasks that the update changes, whether by new images or by an edit. */
 export const changedTasks = ({

@@ -13,24 +13,21 @@ import { Closed, Str } from '#model/record-schemas.ts';
 import {
   ACCESS_LIMITS,
   AuditEntry,
-  SECOND_FACTOR_SINCE,
   SecondFactor,
   SOCKET_ADDRESS,
   TokenRecord,
   USER_LIMITS,
   UserRecord,
-  USERS_SINCE,
 } from './model.ts';
 
 // Not exported with backups: a restore would bring revoked tokens, removed users and old passwords back.
-export const users = defineRecord({ prefix: 'user', schema: UserRecord, since: USERS_SINCE });
+export const users = defineRecord({ prefix: 'user', schema: UserRecord });
 export const secondFactors = defineRecord({
   prefix: 'second-factor',
   schema: SecondFactor,
-  since: SECOND_FACTOR_SINCE,
 });
-export const apiTokens = defineRecord({ prefix: 'api-token', schema: TokenRecord, since: 8 });
-export const auditEntries = defineRecord({ prefix: 'audit', schema: AuditEntry, since: 8 });
+export const apiTokens = defineRecord({ prefix: 'api-token', schema: TokenRecord });
+export const auditEntries = defineRecord({ prefix: 'audit', schema: AuditEntry });
 
 export const isExpired = ({ expiresAt }: Pick<TokenRecord, 'expiresAt'>, now: number): boolean =>
   expiresAt !== null && expiresAt <= now;
@@ -46,7 +43,6 @@ const latestExpiryFirst = (a: TokenRecord, b: TokenRecord): number =>
 
 export const createToken = defineCommand({
   name: 'api-token.create',
-  since: 8,
   schema: TokenRecord,
   apply: (change, token) => {
     if (apiTokens.get(change.state, token.id) !== undefined) return OK;
@@ -88,7 +84,6 @@ const Ids = Type.Array(Str(128), { maxItems: EXPIRED_AT_ONCE });
 
 const deleteExpired = defineCommand({
   name: 'credentials.expire',
-  since: EXPIRY_VERSION,
   leaderOnly: true,
   schema: Closed({ tokens: Ids, invitations: Ids }),
   apply: (change, { tokens, invitations }) => {
@@ -122,7 +117,6 @@ const expiry: LeaderController = {
 
 export const revokeToken = defineCommand({
   name: 'api-token.revoke',
-  since: 8,
   schema: Closed({ id: TokenRecord.properties.id }),
   apply: (change, { id }) => {
     const token = apiTokens.get(change.state, id);
@@ -151,7 +145,6 @@ function storeUser(change: Change, user: UserRecord, keepSession = ''): void {
 /** Adds a user, or changes the one whose `stamp` is `replaces` and ends all their sessions but `keepSession`. */
 export const putUser = defineCommand({
   name: 'user.put',
-  since: USERS_SINCE,
   schema: Closed({ user: UserRecord, replaces: OptionalId, keepSession: OptionalId }),
   apply: (change, { user, replaces, keepSession }) => {
     const { state } = change;
@@ -174,7 +167,6 @@ export const putUser = defineCommand({
 
 export const removeUser = defineCommand({
   name: 'user.remove',
-  since: USERS_SINCE,
   schema: Closed({ name: UserRecord.properties.name }),
   apply: (change, { name }) => {
     if (users.get(change.state, name)) addEvent(change, 'user.removed', name, 'user removed');
@@ -190,7 +182,6 @@ const { name: UserName, stamp: RandomId } = UserRecord.properties;
 /** Sets or removes the second factor of the user whose `stamp` is `replaces`, and ends all their sessions but `keepSession`. */
 export const setSecondFactor = defineCommand({
   name: 'user.set-second-factor',
-  since: SECOND_FACTOR_SINCE,
   schema: Closed({
     name: UserName,
     replaces: RandomId,
@@ -213,7 +204,6 @@ export const setSecondFactor = defineCommand({
 /** Uses up an app's code, which is known by its time step, or a recovery code. `attempt` recognises a repeated command. */
 export const useCode = defineCommand({
   name: 'user.use-code',
-  since: SECOND_FACTOR_SINCE,
   schema: Closed({ name: UserName, attempt: RandomId, code: Type.Union([SecondFactor.properties.lastStep, Str(64)]) }),
   apply: (change, { name, attempt, code }) => {
     const factor = secondFactors.get(change.state, name);
@@ -238,7 +228,6 @@ export const oldestFirst = (a: AuditEntry, b: AuditEntry): number => a.at - b.at
 
 export const appendAudit = defineCommand({
   name: 'audit.append',
-  since: 8,
   schema: Closed({ entries: Type.Array(AuditEntry, { maxItems: ACCESS_LIMITS.auditBatch }) }),
   apply: (change, { entries }) => {
     for (const entry of entries) auditEntries.put(change, entry.id, entry);

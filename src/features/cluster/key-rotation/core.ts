@@ -3,13 +3,7 @@ import type { FeatureCore } from '#core/peer/feature.ts';
 import { deleteInvitation } from '#core/state/apply-cluster.ts';
 import { addEvent } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
-import {
-  KEY_ROTATION_VERSION,
-  KeyRotation,
-  keyRotations,
-  ROTATE_DATA_KEY,
-  ROTATE_KEYS,
-} from '#core/state/key-rotations.ts';
+import { KeyRotation, keyRotations, ROTATE_DATA_KEY, ROTATE_KEYS } from '#core/state/key-rotations.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { digestOf } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
@@ -31,7 +25,6 @@ function revokeInvitations(change: Change): void {
 
 export const rotateKeys = defineCommand({
   name: ROTATE_KEYS,
-  since: KEY_ROTATION_VERSION,
   schema: Closed({
     rotation: NewKey,
     targets: ReplacedAccess,
@@ -63,7 +56,6 @@ export const MAX_DATA_ROTATION = 48;
 /** What needs no step of the owner's after a removal. Without `rotation`, it only revokes the join tokens. */
 export const rotateDataKey = defineCommand({
   name: ROTATE_DATA_KEY,
-  since: DATA_ROTATION_VERSION,
   schema: Closed({ rotation: Type.Optional(NewKey) }),
   apply: (change, { rotation }) => {
     const { state } = change;

@@ -24,17 +24,15 @@ const MAX_FILES = 8;
 
 const upgrades = defineRecord({
   prefix: 'upgrade',
-  since,
   schema: Closed({ ...UpgradePlan.properties, id: Whole(), state: UpgradeState }),
 });
 export const upgradeMachines = defineRecord({
   prefix: 'upgrade-machine',
-  since,
   schema: Closed({ state: MachineState, detail: Detail, at: Whole() }),
 });
 const StoredFile = { root: Str(128), holders: Type.Array(NodeIdSchema, { maxItems: LIMITS.holdersPerBackup }) };
 /** By checksum. */
-export const upgradeFiles = defineRecord({ prefix: 'upgrade-file', since, schema: Closed(StoredFile) });
+export const upgradeFiles = defineRecord({ prefix: 'upgrade-file', schema: Closed(StoredFile) });
 
 export type Upgrade = NonNullable<ReturnType<typeof upgrades.get>>;
 export const latestUpgrade = (state: ClusterState): Upgrade | undefined => upgrades.get(state, KEY);
@@ -64,7 +62,6 @@ function refuseDuringTrial({ state, at }: Change): Refusal | undefined {
 
 export const storeFile = defineCommand({
   name: 'upgrade.file',
-  since,
   schema: Closed({ ...StoredFile, sha256: Sha256 }),
   apply: (change, { sha256, root, holders }) => {
     if (upgradeFiles.all(change.state).size >= MAX_FILES) deleteFiles(change, latestUpgrade(change.state)?.files);
@@ -75,7 +72,6 @@ export const storeFile = defineCommand({
 
 export const startUpgrade = defineCommand({
   name: 'upgrade.start',
-  since,
   schema: UpgradePlan,
   apply: (change, { release, files, timeoutMs }) => {
     const { state, index, at } = change;
@@ -97,7 +93,6 @@ export const startUpgrade = defineCommand({
 
 export const endUpgrade = defineCommand({
   name: 'upgrade.end',
-  since,
   schema: Closed({ id: Whole(), state: Type.Enum(['cancelled', 'done']) }),
   apply: (change, { id, state }) => {
     const upgrade = latestUpgrade(change.state);
@@ -117,7 +112,6 @@ const NEXT_STATES: Readonly<Partial<Record<MachineState, readonly MachineState[]
 
 export const setMachine = defineCommand({
   name: 'upgrade.machine',
-  since,
   schema: Closed({ id: Whole(), node: NodeIdSchema, from: MachineState, state: MachineState, detail: Detail }),
   begins: (_, { node, from }) => (from === 'waiting' ? { kind: 'upgrade', machines: [node] } : undefined),
   apply: (change, { id, node, from, state, detail }) => {

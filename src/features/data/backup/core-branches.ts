@@ -8,7 +8,7 @@ import { mayExpire } from '#core/state/undo-points.ts';
 import type { BranchRecord, DataSetId } from '#model/backups.ts';
 import { mayHaveLostWrites } from '#model/failovers.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, IndexSchema, Whole } from '#model/record-schemas.ts';
-import { UNDO_POINT_MS, UNDO_POINTS_VERSION } from '#model/undo-points.ts';
+import { UNDO_POINT_MS } from '#model/undo-points.ts';
 
 // What happens to branches after they were made: undo points expire, and lost writes are measured and seen.
 
@@ -17,7 +17,6 @@ const EXPIRED_AT_ONCE = 64;
 /** `index` tells an undo point from a later one with the same data. A backup with that data stays. */
 export const expireUndoPoints = defineCommand({
   name: 'backup.expire-undo-points',
-  since: UNDO_POINTS_VERSION,
   schema: Closed({
     points: Type.Array(Closed({ set: DataSetIdSchema, index: IndexSchema }), { maxItems: EXPIRED_AT_ONCE }),
   }),
@@ -56,7 +55,6 @@ export const undoPointExpiry = expiryController({
 
 export const recordDifference = defineCommand({
   name: 'backup.differs',
-  since: UNDO_POINTS_VERSION,
   schema: Closed({
     set: DataSetIdSchema,
     root: ChunkIdSchema,
@@ -74,7 +72,6 @@ export const recordDifference = defineCommand({
 /** Ends the reports of lost writes, and deletes nothing. Those recorded after `upTo` have not been shown, and stay. */
 export const markSeen = defineCommand({
   name: 'backup.seen',
-  since: UNDO_POINTS_VERSION,
   schema: Closed({ set: DataSetIdSchema, upTo: Whole() }),
   apply: (change, { set, upTo }) => {
     const known = change.state.dataSets.get(set);

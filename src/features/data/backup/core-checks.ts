@@ -4,7 +4,7 @@ import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { asBackup } from '#core/state/undo-points.ts';
-import { BACKUP_CHECKS_VERSION, checkFailure, LiveCheckSchema, mayBeDamaged } from '#model/backup-checks.ts';
+import { checkFailure, LiveCheckSchema, mayBeDamaged } from '#model/backup-checks.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Str } from '#model/record-schemas.ts';
 import { CAUSES_VERSION } from '#model/cause.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -13,7 +13,6 @@ import { damageOf, isHeldFor, mismatchText } from '#model/released/causes.ts';
 /** Records a comparison with the live volume. If the volume may be the damaged side, the compared backup is held. */
 export const recordLiveCheck = defineCommand({
   name: 'backup.compared',
-  since: BACKUP_CHECKS_VERSION,
   schema: Closed({ set: DataSetIdSchema, check: LiveCheckSchema }),
   apply: (change, { set, check }) => {
     const known = change.state.dataSets.get(set);
@@ -40,7 +39,6 @@ export const EMPTIED_VERSION = 15;
 /** Holds the backup from before the files of a live folder were deleted. Unlike a drop in size, that is known only to the peer that saw it. */
 export const holdBackup = defineCommand({
   name: 'backup.hold',
-  since: HOLD_VERSION,
   schema: Closed({
     set: DataSetIdSchema,
     root: ChunkIdSchema,
@@ -66,7 +64,6 @@ export const holdBackup = defineCommand({
 /** Releases a data set's holds, so that those backups expire like any other. */
 export const releaseHolds = defineCommand({
   name: 'backup.release',
-  since: BACKUP_CHECKS_VERSION,
   schema: Closed({ set: DataSetIdSchema }),
   apply: (change, { set }) => {
     const known = change.state.dataSets.get(set);
@@ -81,7 +78,6 @@ export const releaseHolds = defineCommand({
 /** Discards a branch, and keeps its data as the backup that it also is: one of the history, or a manual one. */
 export const unbranchBackup = defineCommand({
   name: 'backup.unbranch',
-  since: 13,
   schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema }),
   apply: (change, { set, root }) => {
     const known = change.state.dataSets.get(set);

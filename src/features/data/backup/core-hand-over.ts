@@ -14,7 +14,6 @@ export const MAX_EXTENSION_MS = 120_000;
  */
 export const extendHandOver = defineCommand({
   name: 'backup.hand-over-extended',
-  since: 9,
   schema: Closed({
     taskId: TaskIdSchema,
     slot: Type.Integer({ minimum: 0 }),

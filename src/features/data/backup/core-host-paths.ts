@@ -4,7 +4,7 @@ import { putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { newestBackup } from '#model/backups.ts';
-import { HOST_PATH_BACKUPS_VERSION, isHostPathSet } from '#model/host-path-backups.ts';
+import { isHostPathSet } from '#model/host-path-backups.ts';
 import { taskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { BackupSchema, Closed, DataSetIdSchema, HostPathSchema, Str } from '#model/record-schemas.ts';
@@ -14,7 +14,6 @@ export const MAX_CONSTRAINTS = 64;
 /** Creates the data set of a host path, or updates its settings. It precedes the first backup, whose holders obey `constraints`. */
 export const declareHostPath = defineCommand({
   name: 'host-path.declare',
-  since: HOST_PATH_BACKUPS_VERSION,
   schema: Closed({
     set: DataSetIdSchema,
     hostPath: HostPathSchema,
@@ -34,7 +33,6 @@ export const declareHostPath = defineCommand({
 /** Only the path's own machine writes these backups, so they need no generation and never diverge. */
 export const commitHostPathBackup = defineCommand({
   name: 'host-path.backup',
-  since: HOST_PATH_BACKUPS_VERSION,
   schema: Closed({ set: DataSetIdSchema, backup: BackupSchema }),
   apply: (change, { set, backup }) => {
     const known = change.state.dataSets.get(set);

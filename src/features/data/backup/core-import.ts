@@ -48,7 +48,6 @@ export function importRefusal(
  */
 export const importBackups = defineCommand({
   name: 'backup.import',
-  since: IMPORT_VERSION,
   schema: Closed({
     sets: Type.Array(
       Closed({

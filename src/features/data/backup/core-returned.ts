@@ -5,7 +5,6 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { type DataSetRecord, type FilesRequest, newestBackup } from '#model/backups.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
-import { LOSSES_VERSION } from '#model/rewrites.ts';
 
 // Ends a loss whose files have been put back.
 
@@ -31,7 +30,6 @@ export function awaitedReturns(set: DataSetRecord): FilesRequest[] {
 /** The backup `root` has the files of the backup `from`. */
 export const recordReturned = defineCommand({
   name: 'backup.returned',
-  since: LOSSES_VERSION,
   schema: Closed({ set: DataSetIdSchema, from: ChunkIdSchema, root: ChunkIdSchema }),
   apply: (change, { set, from, root }) => {
     const known = change.state.dataSets.get(set);

@@ -26,7 +26,6 @@ export const BackupChoices = Type.Array(Closed({ set: DataSetIdSchema, root: Chu
 /** `backup.choose` for several data sets: all of them or none. */
 export const chooseBackups = defineCommand({
   name: 'backup.choose-all',
-  since: CHOOSE_ALL_VERSION,
   schema: Closed({ choices: BackupChoices }),
   apply: (change, { choices }) => {
     const { state, by, at } = change;

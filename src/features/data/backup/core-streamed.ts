@@ -10,7 +10,7 @@ import type { DataSetRecord } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, DataLossSchema, DataSetIdSchema } from '#model/record-schemas.ts';
-import { LOSSES_VERSION, REWRITES_VERSION, type Streamed, StreamedSchema, type Watch } from '#model/rewrites.ts';
+import { LOSSES_VERSION, type Streamed, StreamedSchema, type Watch } from '#model/rewrites.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 
 /** Runs may be days apart. With this as the interval, files are settled if they were last written well before the former run. */
@@ -33,7 +33,6 @@ function advanced(
 /** Watches a task with `history: offsite` for a large loss of old files. `loss` was measured against the snapshot `parent`. */
 export const recordStreamed = defineCommand({
   name: 'backup.streamed',
-  since: REWRITES_VERSION,
   schema: Closed({
     set: DataSetIdSchema,
     snapshot: StreamedSchema,

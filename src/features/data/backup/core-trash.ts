@@ -3,7 +3,7 @@ import { backupDrop, ownerOf, whyFilesStay } from '#core/state/apply-data.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import { OK, refused } from '#core/state/results.ts';
-import { openTrash, TRASHED_PARTS_VERSION } from '#core/state/trash.ts';
+import { openTrash } from '#core/state/trash.ts';
 import type { Change } from '#core/state/types.ts';
 import { MAX_HELD } from '#model/backup-checks.ts';
 import { type BackupRecord, type DataSetId, partsOfDataSet, snapshotsOf } from '#model/backups.ts';
@@ -35,7 +35,6 @@ function trashSets(change: Change, sets: readonly DataSetId[]): ApplyResult {
 /** Moves data sets of one removed task to the trash, with their replicated volumes. */
 export const trashDataSets = defineCommand({
   name: 'trash.add-sets',
-  since: TRASHED_PARTS_VERSION,
   schema: Closed({ sets: Type.Array(DataSetIdSchema, { minItems: 1, maxItems: LIMITS.replicasPerTask }) }),
   apply: (change, { sets }) => trashSets(change, sets),
 });
@@ -43,7 +42,6 @@ export const trashDataSets = defineCommand({
 /** Moves backups and branches to the trash. The last ones of a removed task take the rest of its data set along. */
 export const trashBackups = defineCommand({
   name: 'trash.add-backups',
-  since: TRASHED_PARTS_VERSION,
   schema: Closed({ set: DataSetIdSchema, roots: Type.Array(ChunkIdSchema, { minItems: 1, maxItems: MAX_DISCARDED }) }),
   apply: (change, { set, roots }) => {
     const known = change.state.dataSets.get(set);
@@ -65,7 +63,6 @@ export const trashBackups = defineCommand({
 /** Keeps a backup for as long as the trash does, also if it expires from its data set before. */
 export const copyBackupToTrash = defineCommand({
   name: 'trash.copy-backup',
-  since: TRASHED_PARTS_VERSION,
   schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema }),
   apply: (change, { set, root }) => {
     const known = change.state.dataSets.get(set);

@@ -60,7 +60,6 @@ export const containerFiles = defineRecord({
     saved: Type.Optional(SavedFiles),
     delivered: Type.Array(ContainerId, { maxItems: MAX_DELIVERED }),
   }),
-  since: CONTAINER_FILES_VERSION,
 });
 
 /** The files that the slot's next container is to start with. */
@@ -80,7 +79,6 @@ function isWanted(state: ClusterState, set: DataSetId, { origin }: SavedFiles): 
 
 export const saveFiles = defineCommand({
   name: 'container-files.save',
-  since: CONTAINER_FILES_VERSION,
   schema: Closed({ set: DataSetIdSchema, saved: SavedFiles }),
   apply: (change, { set, saved }) => {
     if (!isWanted(change.state, set, saved)) return refused('stale', `${set} has changed since its container stopped`);
@@ -94,7 +92,6 @@ export const saveFiles = defineCommand({
 /** A later container has started, with the saved files or without them. */
 export const settleFiles = defineCommand({
   name: 'container-files.settle',
-  since: CONTAINER_FILES_VERSION,
   schema: Closed({ set: DataSetIdSchema, container: ContainerId, isDelivered: Type.Boolean() }),
   apply: (change, { set, container, isDelivered }) => {
     const record = containerFiles.get(change.state, set);

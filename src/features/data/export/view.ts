@@ -162,7 +162,7 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
   const managedImages = [...state.tasks.values()].flatMap(({ spec }) => (spec.managed && spec.image ? spec.image : []));
   const isOfCopy = belongsToCopy(state);
   const records = [...state.tables]
-    .filter(([prefix]) => state.catalog.records.get(prefix)?.exported)
+    .filter(([prefix]) => state.catalog.records.get(prefix)?.exportedSince !== undefined)
     .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })))
     .filter((record) => !isOfCopy(record))
     .concat(

@@ -21,7 +21,7 @@ export { coverageOf } from './core/coverage.ts';
 export { offsiteProblems, repairedDamage } from './core/problems.ts';
 
 const exportHook: ApplyHook = {
-  since: formerTargets.since,
+  since: 15,
   run: () => {},
   exportedRecords: (state) =>
     [...targets.all(state)].map(([name, { url }]) => ({ key: `${formerTargets.prefix}/${name}`, value: { url } })),

@@ -187,9 +187,9 @@ export type Target = Static<typeof Target>;
 
 export const Roots = Type.Array(ChunkIdSchema, { maxItems: OFFSITE_LIMITS.rootsPerCommand });
 
-export const targets = defineRecord({ prefix: 'offsite-target', schema: Target, since: OFFSITE_VERSION });
+export const targets = defineRecord({ prefix: 'offsite-target', schema: Target });
 /** The snapshots that an attempt is uploading, by `EPOCH.PART`. No machine collects their chunks. */
-export const pins = defineRecord({ prefix: 'offsite-pins', schema: Roots, since: OFFSITE_VERSION });
+export const pins = defineRecord({ prefix: 'offsite-pins', schema: Roots });
 
 /**
  * A target of the cluster from which this one was restored, until it is added again or removed. An export holds each target in this
@@ -198,8 +198,7 @@ export const pins = defineRecord({ prefix: 'offsite-pins', schema: Roots, since:
 export const formerTargets = defineRecord({
   prefix: 'offsite-former',
   schema: Type.Pick(Target, ['url'], CLOSED),
-  since: 15,
-  exported: true,
+  exportedSince: 15,
 });
 
 export const attemptOf = (target: Target | undefined): Attempt | undefined => target?.runs[0]?.attempt;

@@ -52,7 +52,6 @@ export function newestSeed(state: ClusterState, seed: string): string | undefine
 export const storeSnapshot = defineCommand({
   name: 'mounts.store',
   schema: Type.Object({ set: DataSetIdSchema, backup: BackupSchema }, CLOSED),
-  since: 8,
   apply: (change, { set, backup }) => {
     const { state, index } = change;
     const { taskName } = partsOfDataSet(set);
@@ -94,7 +93,6 @@ export const SeedPrefix = Type.String({ pattern: '^files-[0-9a-f]{12}-$' });
 export const removeSeeds = defineCommand({
   name: 'mounts.remove-seeds',
   schema: Type.Object({ prefix: SeedPrefix }, CLOSED),
-  since: 8,
   apply: (change, { prefix }) => {
     removeHomes(change, prefix);
     pruneSeeds(change, prefix, 0);
@@ -150,14 +148,12 @@ export const BindChoice = Type.Object(
 export const choiceRecords = defineRecord({
   prefix: 'mount-choice',
   schema: Type.Object({ ...BindChoice.properties, isApplied: Type.Optional(Type.Literal(true)) }, CLOSED),
-  since: CHOICES_VERSION,
   restorable: true,
 });
 
 export const recordChoice = defineCommand({
   name: 'mounts.choose',
   schema: Type.Object({ volume: Str(63), choice: BindChoice }, CLOSED),
-  since: CHOICES_VERSION,
   apply: (change, { volume, choice }) => {
     choiceRecords.put(change, volume, choice);
     if (choice.choice === 'use-cluster' || choice.choice === 'use-project') liveRecords.delete(change, volume);
@@ -169,15 +165,13 @@ export const recordChoice = defineCommand({
 export const liveRecords = defineRecord({
   prefix: 'mount-live',
   schema: Type.Object({ seed: Seed }, CLOSED),
-  since: CHOICES_VERSION,
-  exported: true,
+  exportedSince: CHOICES_VERSION,
   restorable: true,
 });
 
 export const recordLive = defineCommand({
   name: 'mounts.live',
   schema: Type.Object({ volume: Str(63), seed: Seed }, CLOSED),
-  since: CHOICES_VERSION,
   apply: (change, { volume, seed }) => {
     liveRecords.put(change, volume, { seed });
     return OK;
@@ -198,12 +192,11 @@ export const Conflicts = Type.Object(
 );
 
 /** By `TASKID.VOLUME`: the last delivery. `count` and `paths` are the local edits that it withheld. */
-export const conflictRecords = defineRecord({ prefix: 'mount-conflict', schema: Conflicts, since: 8 });
+export const conflictRecords = defineRecord({ prefix: 'mount-conflict', schema: Conflicts });
 
 export const reportConflicts = defineCommand({
   name: 'mounts.conflicts',
   schema: Conflicts,
-  since: 8,
   apply: (change, report) => {
     const { state } = change;
     const { volume, delivery } = report;

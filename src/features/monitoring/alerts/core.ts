@@ -13,17 +13,15 @@ import { DOMAINS_VERSION } from '#features/network/https-domains/model.ts';
 import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { ALERT_TYPES, Alert, FIRST_ALERT_TYPES, WEBHOOK_LIMITS, Webhook } from './model.ts';
 
-export const webhooks = defineRecord({ prefix: 'webhook', schema: Webhook, since: 8 });
+export const webhooks = defineRecord({ prefix: 'webhook', schema: Webhook });
 /** By webhook: alerts that were delivered and are not resolved, so that a new master does not repeat them. */
 export const openAlerts = defineRecord({
   prefix: 'open-alerts',
   schema: Closed({ alerts: Type.Array(Alert) }),
-  since: 8,
 });
 
 export const addWebhook = defineCommand({
   name: 'webhook.add',
-  since: 8,
   schema: Webhook,
   apply: (change, hook) => {
     const before = webhooks.get(change.state, hook.name);
@@ -40,7 +38,6 @@ export const addWebhook = defineCommand({
 
 export const removeWebhook = defineCommand({
   name: 'webhook.remove',
-  since: 8,
   schema: Closed({ name: Name }),
   apply: (change, { name }) => {
     if (webhooks.get(change.state, name)) addEvent(change, 'webhook.removed', name, `webhook ${name} removed`);
@@ -64,7 +61,6 @@ function countTypes(state: ClusterState): number {
 
 export const recordDelivery = defineCommand({
   name: 'webhook.delivered',
-  since: 8,
   schema: Closed({ name: Name, alert: Alert, status: Type.Enum(['firing', 'resolved']) }),
   apply: (change, { name, alert, status }) => {
     if (!webhooks.get(change.state, name)) return OK;

@@ -5,13 +5,12 @@ import { peerName } from '#core/state/peer-name.ts';
 import { slotLabel } from '#core/state/preemption.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { sameGeneration } from '#model/generation.ts';
-import { describeOutage, OUTAGE_VERSION, OutageReportSchema } from '#model/outage.ts';
+import { describeOutage, OutageReportSchema } from '#model/outage.ts';
 import { Closed, GenerationSchema, SlotNumber, TaskIdSchema } from '#model/record-schemas.ts';
 
 /** Adds an outage to the task's history and to the events. No decision depends on outages, so a late report is accepted too. */
 export const recordOutage = defineCommand({
   name: 'outage.ended',
-  since: OUTAGE_VERSION,
   schema: Closed({ taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema, outage: OutageReportSchema }),
   apply(change, { taskId, slot, generation, outage }) {
     const { state, by: node } = change;

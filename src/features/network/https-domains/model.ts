@@ -8,7 +8,7 @@ import { Closed, Str } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { DOMAIN_NAME, domainKey, type TaskDomain } from '#model/task-domains.ts';
 import { SecretName } from '#model/task-secrets.ts';
-import { type PageHosts, USERS_SINCE } from '#features/cluster/api-access/model.ts';
+import type { PageHosts } from '#features/cluster/api-access/model.ts';
 import { ADDRESS_TASK } from './core/names.ts';
 
 export { ADDRESS_TASK };
@@ -78,8 +78,7 @@ export const SETTINGS_ID = 'cluster';
 export const domainSettings = defineRecord({
   prefix: 'domain-settings',
   schema: DomainSettings,
-  since: DOMAINS_VERSION,
-  exported: true,
+  exportedSince: DOMAINS_VERSION,
 });
 export const settingsOf = (state: ClusterState): DomainSettings => domainSettings.get(state, SETTINGS_ID) ?? {};
 
@@ -93,7 +92,7 @@ export function defaultImageOf(state: ClusterState): string {
 export const imageOf = (state: ClusterState): string => settingsOf(state).image ?? defaultImageOf(state);
 
 /** By task name: the digest of the spec that the cluster last gave a managed task. A rollback leaves it, so nothing is tried twice. */
-export const managedSpecs = defineRecord({ prefix: 'domain-task', schema: Str(128), since: DOMAINS_VERSION });
+export const managedSpecs = defineRecord({ prefix: 'domain-task', schema: Str(128) });
 
 export interface Route extends TaskDomain {
   /** `NAME` or `NAME/PATH`. */
@@ -108,7 +107,7 @@ export const PublishedPage = Closed({
   atAddress: Type.Boolean({ description: "serve it at the cluster's address" }),
 });
 /** Not exported, like the users who sign in there. */
-export const publishedPage = defineRecord({ prefix: 'published-page', schema: PublishedPage, since: USERS_SINCE });
+export const publishedPage = defineRecord({ prefix: 'published-page', schema: PublishedPage });
 export const pageDomain = (state: ClusterState): string | undefined => publishedPage.get(state, SETTINGS_ID)?.domain;
 export const pageHosts = (state: ClusterState): PageHosts => ({
   domain: pageDomain(state),
@@ -122,7 +121,7 @@ function pageRoutes(state: ClusterState): Route[] {
 }
 
 /** The ids of the tasks that have domains. */
-export const domainTasks = defineRecord({ prefix: 'domain-owner', schema: Type.Literal(true), since: DOMAINS_VERSION });
+export const domainTasks = defineRecord({ prefix: 'domain-owner', schema: Type.Literal(true) });
 
 export const hasDomains = (state: ClusterState): boolean =>
   domainTasks.all(state).size > 0 || pageDomain(state) !== undefined;

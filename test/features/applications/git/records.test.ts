@@ -905,7 +905,7 @@ test('rotate-keys lists a repository among the credentials to replace', async ()
 describe('a restored cluster', () => {
   function exportOf({ state }: Home) {
     const records = [...dumpState(state)]
-      .filter(({ key }) => state.catalog.records.get(key.split('/')[0] ?? '')?.exported && key.startsWith('git-'))
+      .filter(({ key }) => state.catalog.records.get(key.split('/')[0] ?? '')?.exportedSince && key.startsWith('git-'))
       .map(({ key, value }) => ({ key, value: Buffer.from(encodeCbor(value)).toString('base64url') }));
     return { clusterId: 'old', dataKeys: KEYS, records, settings: {}, tasks: [], images: [] };
   }

@@ -219,7 +219,7 @@ it('needs no more requests to the target for many unchanged tasks than for one',
 
 it('holds no credentials that would let a restored cluster act as the old one', () => {
   const exported = [...createCatalog(FEATURE_CORES).records.values()]
-    .filter((one) => one.exported)
+    .filter((one) => one.exportedSince)
     .map(({ prefix }) => prefix);
   expect(exported.filter((prefix) => /offsite|token|webhook|invitation/.test(prefix))).toEqual([formerTargets.prefix]);
   expect(formerTargets.schema).toMatchObject({ additionalProperties: false, required: ['url'] });

@@ -1,4 +1,4 @@
-import { Attempt, adoptions, ADOPTION_VERSION as since } from '#core/state/adoptions.ts';
+import { Attempt, adoptions } from '#core/state/adoptions.ts';
 import { dataSetsOf } from '#core/state/apply-data.ts';
 import { taskDesire } from '#core/state/apply-tasks.ts';
 import { addEvent } from '#core/state/change.ts';
@@ -32,7 +32,6 @@ export function dataVersion(state: ClusterState, stack: string): string {
 /** The commit of the data replacement `attempt`, which has stopped the stack. */
 export const ejectStack = defineCommand({
   name: 'adoption.eject',
-  since,
   schema: Closed({ stack: StackName, attempt: Attempt, basis: Str(64) }),
   apply: (change, { stack, attempt, basis }) => {
     const { state, by, at } = change;
@@ -61,7 +60,6 @@ export const ejectStack = defineCommand({
 /** Returns the stack to the cluster. Propose this command only once Docker can no longer start the project. */
 export const undoEjection = defineCommand({
   name: 'adoption.undo-eject',
-  since,
   schema: Closed({ stack: StackName, attempt: Attempt }),
   apply: (change, { stack, attempt }) => {
     const { state, by, at } = change;

@@ -17,7 +17,6 @@ export const MAX_IMPORTS = 256;
 /** By stack. */
 export const bindImports = defineRecord({
   prefix: 'bind-import',
-  since: HOST_PATHS_VERSION,
   restorable: true,
   schema: Closed({ paths: Type.Array(AbsolutePath(''), { maxItems: MAX_IMPORTS }) }),
 });

@@ -42,7 +42,6 @@ const PartNumber = Whole(0, STACK_LIMITS.services);
 
 export const stagePart = defineCommand({
   name: 'stack.stage',
-  since: 8,
   schema: Closed({ id: DeploymentId, part: PartNumber, specs: StackSpecs }),
   apply: (change, { id, part, specs }) => {
     if (stagedParts.all(change.state).size - expiredParts(change).length >= STACK_LIMITS.stagedParts)
@@ -104,7 +103,6 @@ export function dropStagedParts(change: Change, body: DeployBody): void {
 
 export const deployStack = defineCommand({
   name: 'stack.deploy',
-  since: 8,
   schema: DeployBody,
   begins: (state, { name: stack, id, adoption }) => {
     if (stacks.get(state, stack)?.deployment === id) return undefined;

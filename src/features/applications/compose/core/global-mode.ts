@@ -16,7 +16,7 @@ import { IDLE_TEXTS, isIdleBecause } from '#model/released/causes.ts';
 // A surplus slot is retired in place rather than renumbered, so the other replicas keep running and keep their data.
 
 /** An index by task id, so that clusters without global tasks never scan their tasks. */
-export const globalTasks = defineRecord({ prefix: 'global-task', schema: Closed({}), since: 8 });
+export const globalTasks = defineRecord({ prefix: 'global-task', schema: Closed({}) });
 
 export const indexGlobalTasks: ApplyHook = {
   since: 8,
@@ -32,7 +32,6 @@ const isRetired = ({ state }: SlotRecord): boolean => state.kind === 'finished' 
 
 export const resizeGlobalTask = defineCommand({
   name: 'task.resize-global',
-  since: 8,
   leaderOnly: true,
   schema: Closed({
     taskId: TaskIdSchema,

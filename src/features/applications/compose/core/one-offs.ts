@@ -28,13 +28,11 @@ const REMEMBERED_MS = 5 * 60_000;
 /** By task id: the one start that may run the task's container. */
 export const oneOffStarts = defineRecord({
   prefix: 'one-off-start',
-  since: ONE_OFFS_SINCE,
   schema: Closed({ generation: GenerationSchema, nonce: Str(64) }),
 });
 
 export const claimStart = defineCommand({
   name: 'stack.claim-start',
-  since: ONE_OFFS_SINCE,
   schema: Closed({ taskId: TaskIdSchema, generation: GenerationSchema, nonce: Str(64) }),
   apply: (change, { taskId: id, ...claim }) => {
     const earlier = oneOffStarts.get(change.state, id);
@@ -85,7 +83,6 @@ export function oneOffRefusal(state: ClusterState, { id, spec, holder }: OneOff)
 
 export const createOneOff = defineCommand({
   name: 'stack.run',
-  since: ONE_OFFS_SINCE,
   schema: Closed({ id: TaskIdSchema, spec: TaskSpec, holder: Type.Optional(TaskSpec) }),
   apply: (change, body) => {
     const { state, by, at } = change;

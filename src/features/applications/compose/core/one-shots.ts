@@ -19,7 +19,6 @@ const Claim = Closed({ slot: Whole(0, LIMITS.replicasPerTask), specVersion: Whol
 /** By task id: the starts of a one-shot service that has not ended yet, one for each slot. */
 export const oneShotStarts = defineRecord({
   prefix: 'one-shot-start',
-  since: DOCKER_RESTARTS_VERSION,
   schema: Type.Array(Claim, { maxItems: LIMITS.replicasPerTask }),
 });
 
@@ -35,7 +34,6 @@ const isOpen = (task: TaskRecord, { slot, specVersion }: { slot: number; specVer
 
 export const claimOneShotStart = defineCommand({
   name: 'stack.claim-one-shot',
-  since: DOCKER_RESTARTS_VERSION,
   schema: Closed({ taskId: TaskIdSchema, generation: GenerationSchema, ...Claim.properties }),
   apply: (change, { taskId, generation, ...claim }) => {
     const task = change.state.tasks.get(taskId);

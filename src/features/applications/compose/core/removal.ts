@@ -14,7 +14,7 @@ import {
   IN_PLACE_VERSION,
 } from '#core/state/replicated-volumes.ts';
 import { OK, refused } from '#core/state/results.ts';
-import { awaitFirstBackups, openTrash, TRASH_VERSION, TRASHED_PARTS_VERSION } from '#core/state/trash.ts';
+import { awaitFirstBackups, openTrash, TRASH_VERSION } from '#core/state/trash.ts';
 import type { ApplyHook, Change, ClusterState } from '#core/state/types.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
@@ -60,7 +60,6 @@ export function dataOwnersAfter({ state }: Change, stack: string, removed: reado
 /** Removes all tasks of a stack; with `data`, also their backups. Removing a stack that does not exist does nothing. */
 export const removeStack = defineCommand({
   name: 'stack.remove',
-  since: 8,
   schema: RemoveBody,
   apply: (change, { name, data, trash }) => {
     const { state, by, at } = change;
@@ -101,7 +100,6 @@ export const removeStack = defineCommand({
 /** Moves data that a removed service has left to the trash, while the rest of its stack stays. */
 export const removeServiceData = defineCommand({
   name: 'stack.remove-data',
-  since: TRASHED_PARTS_VERSION,
   schema: Closed({ task: StackName, sets: Type.Array(DeletedSet, { minItems: 1, maxItems: LIMITS.replicasPerTask }) }),
   apply: (change, { task, sets }) => {
     const { state } = change;

@@ -39,7 +39,7 @@ export const RevisionRecord = Closed({
 });
 export type RevisionRecord = Static<typeof RevisionRecord>;
 
-const STORED = { since: REVISIONS_VERSION, exported: true, restorable: true };
+const STORED = { exportedSince: REVISIONS_VERSION, restorable: true };
 /** The key is `STACK.REVISION`. */
 export const revisions = defineRecord({ prefix: 'stack-revision', schema: RevisionRecord, ...STORED });
 /** The key is `ID.PART`. */
@@ -50,7 +50,7 @@ export const fileParts = defineRecord({
 });
 
 /** By stack: the files of a deployment that has been accepted and will be applied later. Their parts do not expire. */
-export const reservedFiles = defineRecord({ prefix: 'stack-files-reserved', schema: FilesRef, since: 13 });
+export const reservedFiles = defineRecord({ prefix: 'stack-files-reserved', schema: FilesRef });
 
 const keyOf = ({ stack, revision }: RevisionRecord): string => `${stack}.${revision}`;
 export const partKeys = (files: FilesRef | undefined): string[] =>
@@ -92,7 +92,6 @@ function prune(change: Change, dropped: readonly RevisionRecord[]): number {
 
 export const stageFiles = defineCommand({
   name: 'stack.stage-files',
-  since: REVISIONS_VERSION,
   schema: Closed({ id: FilesId, part: Whole(0, 63), data: Bytes }),
   apply: (change, { id, part, data }) => {
     if (prune(change, []) >= STACK_LIMITS.stagedParts)
@@ -156,7 +155,6 @@ export function dropRevisions(change: Change, name: string, withData: boolean): 
 /** `cluster restore` imports revisions oldest first. A revision is ignored if the cluster has a later one. */
 export const importRevision = defineCommand({
   name: 'stack.import-revision',
-  since: REVISIONS_VERSION,
   schema: RevisionRecord,
   apply: (change, record) => {
     const [last] = revisionsOf(change.state, record.stack);

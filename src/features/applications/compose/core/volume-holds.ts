@@ -9,7 +9,6 @@ import { type VolumeHold, volumeHolds } from '#core/state/volume-holds.ts';
 import { Closed, TaskIdSchema } from '#model/record-schemas.ts';
 import { isActive, type SlotRecord, type TaskRecord } from '#model/records.ts';
 import { OWNER_COMMAND } from '#model/task-mounts.ts';
-import { ONE_OFFS_SINCE } from '#model/task-one-off.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { nextSpecVersion } from '#model/task-update.ts';
 
@@ -63,7 +62,6 @@ export function beginHold(change: Change, task: TaskRecord, spec: TaskSpec): voi
 /** The first one stops the holder, which takes its last backup. The second one ends the hold. */
 export const releaseHold = defineCommand({
   name: 'stack.release-hold',
-  since: ONE_OFFS_SINCE,
   leaderOnly: true,
   schema: Closed({ taskId: TaskIdSchema, step: Type.Enum(['stop', 'end']) }),
   apply: (change, { taskId, step }) => {

@@ -4,7 +4,7 @@ import { OK, refused } from '#core/state/results.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
 import { shortList } from '#model/short-list.ts';
 import { StackName } from '#features/applications/compose/model.ts';
-import { Access, fitted, GRANTS_VERSION, type Link, links } from '../model.ts';
+import { Access, fitted, type Link, links } from '../model.ts';
 import { saveLink } from './link-state.ts';
 
 const ENTRIES_SHOWN = 10;
@@ -12,7 +12,6 @@ const ENTRIES_SHOWN = 10;
 /** Replaces a stack's grant. An empty list revokes it. The link's new `stamp` stops a deployment that was checked against the old one. */
 export const setGrant = defineCommand({
   name: 'git.set-grant',
-  since: GRANTS_VERSION,
   schema: Closed({ stack: StackName, access: Access, by: Str(64) }),
   apply: (change, { stack, access, by }) => {
     const before = links.get(change.state, stack);

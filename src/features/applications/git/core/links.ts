@@ -11,17 +11,7 @@ import { StackName } from '#features/applications/compose/model.ts';
 import { beginEdit } from '#features/applications/stack-updates/core.ts';
 import { activeUpdates, UpdateRequest } from '#features/applications/stack-updates/model.ts';
 import { appendAudit } from '#features/cluster/api-access/core.ts';
-import {
-  Choices,
-  Deployed,
-  Digest,
-  GIT_LIMITS,
-  GIT_VERSION as since,
-  Link,
-  links,
-  Policy,
-  COMPARISON_FIELDS,
-} from '../model.ts';
+import { Choices, Deployed, Digest, GIT_LIMITS, Link, links, Policy, COMPARISON_FIELDS } from '../model.ts';
 import {
   approvalDigest,
   followLatest,
@@ -49,7 +39,6 @@ function withLink(change: Change, target: { stack: string; stamp?: number }, run
 /** Records the result of a comparison that deploys nothing. Without `revision`, the comparison is repeated. */
 export const recordComparison = defineCommand({
   name: 'git.compared',
-  since,
   leaderOnly: true,
   schema: Closed({
     ...Target,
@@ -91,7 +80,6 @@ const withAttempt = (link: Link, update: number, after: Deployed): Link => ({
 /** Deploys a stack's latest inputs and marks its link in one entry, so that no master deploys them a second time. */
 export const deployCommit = defineCommand({
   name: 'git.deploy',
-  since,
   leaderOnly: true,
   schema: Closed({
     ...Target,
@@ -122,7 +110,6 @@ export const deployCommit = defineCommand({
 /** Answers the questions of a held stack, or lets a failed digest be tried again. */
 export const approve = defineCommand({
   name: 'git.approve',
-  since,
   schema: Closed({ stack: StackName, digest: Digest, by: Str(64), choices: Choices }),
   apply: (change, { stack, digest, by, choices }) =>
     withLink(change, { stack }, (link) => {
@@ -146,7 +133,6 @@ export const approve = defineCommand({
 /** With null, the stack has its repository's policy again. */
 export const setPolicy = defineCommand({
   name: 'git.set-policy',
-  since,
   schema: Closed({ stack: StackName, policy: Null(Policy) }),
   apply: (change, { stack, policy }) =>
     withLink(change, { stack }, ({ policy: before, comparedRevision: _, ...link }) => {
@@ -157,7 +143,6 @@ export const setPolicy = defineCommand({
 
 export const unlink = defineCommand({
   name: 'git.unlink',
-  since,
   schema: Closed({ stack: StackName }),
   apply: (change, { stack }) =>
     withLink(change, { stack }, (link) => {
@@ -170,7 +155,6 @@ export const unlink = defineCommand({
 /** `cluster restore` imports links before their repository. Updates and approvals of the exported cluster are dropped. */
 export const importLink = defineCommand({
   name: 'git.import-link',
-  since,
   schema: Closed({ stack: StackName, link: Link }),
   apply: (change, { stack, link: { attempt: _, earlierAttempt: _earlier, approval: _approval, ...link } }) => {
     if (links.get(change.state, stack) === undefined) saveLink(change, stack, followLatest(link));

@@ -13,7 +13,6 @@ import {
   fetchStates,
   fitted,
   GIT_LIMITS,
-  GIT_VERSION as since,
   type Link,
   links,
   Reason,
@@ -30,7 +29,6 @@ const NO_REPOSITORY = refused('not_found', 'there is no such repository; task-or
 /** Adds a repository, or replaces the settings that had the version `replaces`. */
 export const putRepository = defineCommand({
   name: 'git.put',
-  since,
   schema: Closed({ repository: Repository, replaces: Type.Optional(Whole()) }),
   apply: (change, { repository, replaces }) => {
     const { state, index } = change;
@@ -55,7 +53,6 @@ export const putRepository = defineCommand({
 /** Its stacks keep running. */
 export const removeRepository = defineCommand({
   name: 'git.remove',
-  since,
   schema: Closed({ name: RepositoryName }),
   apply: (change, { name }) => {
     if (repositories.get(change.state, name) === undefined) return NO_REPOSITORY;
@@ -68,7 +65,6 @@ export const removeRepository = defineCommand({
 
 export const requestPoll = defineCommand({
   name: 'git.request-poll',
-  since,
   schema: Closed({ name: RepositoryName }),
   apply: (change, { name }) => {
     const fetched = fetchStates.get(change.state, name);
@@ -129,7 +125,6 @@ function markMissing(change: Change, { repository }: Scan, found: readonly Found
 /** Records what a poll has found. It has a scan if the master has read a commit, and an error if the server did not answer. */
 export const recordPoll = defineCommand({
   name: 'git.polled',
-  since,
   leaderOnly: true,
   schema: Closed({
     name: RepositoryName,

@@ -14,7 +14,6 @@ const SIGHTINGS_SINCE = 14;
 /** By normalized name, for the images of existing tasks. A version has one fingerprint for each platform. */
 export const imageSightings = defineRecord({
   prefix: 'image-seen',
-  since: SIGHTINGS_SINCE,
   schema: Type.Array(Closed({ fingerprint: ImageVersion.properties.fingerprint, at: Whole() }), {
     maxItems: MAX_COMPARED,
   }),

@@ -41,7 +41,6 @@ const UPDATE_REASONS: Record<NonNullable<UpdateView['reason']>, string> = {
  */
 export const imageChecks = defineRecord({
   prefix: 'image-check',
-  since,
   schema: Closed({
     at: Whole(),
     found: Type.Optional(Comparison),
@@ -50,12 +49,11 @@ export const imageChecks = defineRecord({
     failuresInRow: Whole(),
   }),
 });
-export const schedules = defineRecord({ prefix: 'image-schedule', since, schema: StoredSchedule, exported: true });
+export const schedules = defineRecord({ prefix: 'image-schedule', exportedSince: since, schema: StoredSchedule });
 export const checkSchedule = (state: ClusterState) => schedules.get(state, KEY);
 
 export const recordCheck = defineCommand({
   name: 'image.checked',
-  since,
   schema: Closed({ reference: Str(600), outcome: CheckOutcome }),
   apply: (change, { reference, outcome }) => {
     const { state, at, index } = change;
@@ -75,7 +73,6 @@ export const recordCheck = defineCommand({
 /** With `dueAt`, only if the schedule is still due then. */
 export const setSchedule = defineCommand({
   name: 'image.schedule',
-  since,
   schema: Closed({ schedule: Null(StoredSchedule), dueAt: Type.Optional(Whole()) }),
   apply: (change, { schedule, dueAt }) => {
     if (dueAt !== undefined && checkSchedule(change.state)?.nextAt !== dueAt)

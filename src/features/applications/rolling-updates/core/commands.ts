@@ -75,7 +75,6 @@ export type Step = Static<typeof Step>;
 
 export const advanceRollout = defineCommand({
   name: 'rollout.advance',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ ...Target.properties, step: Step }),
   apply: (change, body) =>
@@ -210,7 +209,6 @@ function revert(change: Change, task: TaskRecord, to: number): ApplyResult {
 
 export const reportImage = defineCommand({
   name: 'rollout.fetched',
-  since: 8,
   schema: Closed({ ...Target.properties, error: Str(MAX_MESSAGE) }),
   apply: (change, body) =>
     duringRollout(body, change, (task, rollout) => {
@@ -223,7 +221,6 @@ export const reportImage = defineCommand({
 /** Names the backup that the old replica took as it stopped. Only a slot's first report counts. Only earlier releases set `isExact`. */
 export const reportBackup = defineCommand({
   name: 'rollout.saved',
-  since: 8,
   schema: Closed({
     ...Target.properties,
     slot: SlotNumber,
@@ -259,7 +256,6 @@ export function checkKeptData(state: ClusterState, { revision, backups }: Revisi
  */
 export const rollBackTask = defineCommand({
   name: 'task.rollback',
-  since: 8,
   schema: Closed({ ...Target.properties, to: Whole(1), withData: Type.Boolean(), untouched: Type.Optional(Slots) }),
   begins: rolloutOf,
   apply: (change, { taskId, revision, to, withData, untouched = [] }) => {
@@ -285,7 +281,6 @@ export const rollBackTask = defineCommand({
 
 export const scaleTask = defineCommand({
   name: 'task.scale',
-  since: 8,
   schema: Closed({ taskId: TaskIdSchema, replicas: Whole(0, LIMITS.replicasPerTask) }),
   begins: rolloutOf,
   apply: (change, { taskId, replicas }) => {

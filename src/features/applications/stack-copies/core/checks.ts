@@ -3,7 +3,7 @@ import { defineCommand, type RecordTable } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { Change } from '#core/state/types.ts';
 import { Closed, Null, Whole } from '#model/record-schemas.ts';
-import { COPIES_VERSION as since, TrialResult } from '#model/task-copy.ts';
+import { TrialResult } from '#model/task-copy.ts';
 import { STACK_LIMITS, StackName, stackTasks } from '#features/applications/compose/model.ts';
 import {
   COPY_LIMITS,
@@ -29,7 +29,6 @@ const isFull = <T>(table: RecordTable<T>, { state }: Change, stack: string): boo
 
 export const requestCheck = defineCommand({
   name: 'stack-check.request',
-  since,
   schema: Closed({ stack: StackName, request: CheckRequest }),
   apply: (change, { stack, request }) => {
     if (pendingChecks.get(change.state, stack) !== undefined)
@@ -50,7 +49,6 @@ function dropCheck(change: Change, stack: string, reason: string): void {
 
 export const cancelCheck = defineCommand({
   name: 'stack-check.cancel',
-  since,
   schema: Closed({ stack: StackName }),
   apply: (change, { stack }) => {
     dropCheck(change, stack, 'its check was cancelled');
@@ -60,7 +58,6 @@ export const cancelCheck = defineCommand({
 
 export const finishCheck = defineCommand({
   name: 'stack-check.finish',
-  since,
   schema: Closed({ stack: StackName, id: Whole(), result: TrialResult }),
   apply: (change, { stack, id, result }) => {
     const pending = pendingChecks.get(change.state, stack);
@@ -87,7 +84,6 @@ export const finishCheck = defineCommand({
 
 export const keepFailureLog = defineCommand({
   name: 'stack-copy.keep-log',
-  since,
   schema: Closed({ stack: StackName, log: FailureLog }),
   apply: (change, { stack, log }) => {
     if (isFull(failureLogs, change, stack)) return TOO_MANY;
@@ -99,7 +95,6 @@ export const keepFailureLog = defineCommand({
 
 export const scheduleChecks = defineCommand({
   name: 'stack-check.schedule',
-  since,
   schema: Closed({ stack: StackName, schedule: Null(CheckSchedule) }),
   apply: (change, { stack, schedule }) => {
     if (schedule === null) checkSchedules.delete(change, stack);
@@ -112,7 +107,6 @@ export const scheduleChecks = defineCommand({
 /** Requests a scheduled check, unless the stack is down or its last check has not ended. */
 export const fireCheck = defineCommand({
   name: 'stack-check.fire',
-  since,
   leaderOnly: true,
   schema: Closed({ stack: StackName, dueAt: Whole(), nextAt: Null(Whole()) }),
   apply: (change, { stack, dueAt, nextAt }) => {

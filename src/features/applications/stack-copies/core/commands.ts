@@ -24,7 +24,6 @@ import {
 
 export const beginCopy = defineCommand({
   name: 'stack-copy.begin',
-  since,
   schema: Closed({ copy: StackCopy, deployment: DeployBody }),
   apply: (change, { copy, deployment }) => {
     const { state } = change;
@@ -56,7 +55,6 @@ export function removeCopy(change: Change, name: string, reason: string): void {
 /** Removes a copy at once. Ending one that does not exist does nothing. */
 export const endCopy = defineCommand({
   name: 'stack-copy.end',
-  since,
   schema: Closed({ name: StackName, reason: Str(512) }),
   apply: (change, { name, reason }) => {
     removeCopy(change, name, reason);

@@ -8,7 +8,6 @@ import {
   newestData,
   presentSpecs,
   STACK_EVENT_LIMITS,
-  STACK_EVENTS_VERSION,
 } from '#core/state/stack-events.ts';
 import type { Change } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
@@ -39,7 +38,6 @@ function markLeftImages(change: Change, stack: string, steps: readonly PlanStep[
 /** Changes the data, the specs and the stored files of a stopped stack in one log entry, and records what they were. */
 export const goBack = defineCommand({
   name: 'stack.go-back',
-  since: STACK_EVENTS_VERSION,
   schema: Closed({
     stack: StackName,
     /** The `stackVersion` that the plan was made for. */

@@ -37,7 +37,6 @@ function dropExpiredParts(change: Change): void {
 
 export const stageRename = defineCommand({
   name: 'stack.stage-rename',
-  since,
   schema: Closed({ id: ReplacementId, part: PartNumber, items: Replacements }),
   apply: (change, { id, part, items }) => {
     const waiting = [...renameParts.all(change.state).values()].filter(
@@ -118,7 +117,6 @@ function submitLike(change: Change, former: TaskRecord, spec: TaskSpec, runs: bo
 /** `id` is that of the data replacement which has stopped the tasks, and which this command commits. */
 export const renameStack = defineCommand({
   name: 'stack.rename',
-  since,
   schema: Closed({ from: StackName, to: StackName, id: ReplacementId, parts: PartNumber }),
   apply: (change, { from, to, id, parts }) => {
     const { state, by, at } = change;

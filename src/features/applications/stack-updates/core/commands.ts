@@ -25,7 +25,6 @@ import { noteSighting } from '#features/applications/images/core.ts';
 import {
   activeUpdates,
   Commit,
-  EDITS_VERSION,
   type Edit,
   earlierSpecs,
   editedSpecs,
@@ -110,7 +109,6 @@ function begin(
 
 export const beginUpdate = defineCommand({
   name: 'stack-update.begin',
-  since,
   schema: Closed({ stack: StackName, request: UpdateRequest }),
   apply: (change, { stack, request }) => begin(change, stack, request),
 });
@@ -118,7 +116,6 @@ export const beginUpdate = defineCommand({
 /** Begins an update with new files. A deployment that changes no container is applied at once instead. */
 export const beginEdit = defineCommand({
   name: 'stack-update.edit',
-  since: EDITS_VERSION,
   schema: Closed({
     deployment: DeployBody,
     request: UpdateRequest,
@@ -155,7 +152,6 @@ export const beginEdit = defineCommand({
 
 export const rollBackUpdate = defineCommand({
   name: 'stack-update.roll-back',
-  since,
   schema: Closed({ stack: StackName, withData: Type.Boolean() }),
   begins: (_, { stack }) => claimOf(stack),
   apply: (change, { stack, withData }) => {
@@ -201,7 +197,6 @@ export const rollBackUpdate = defineCommand({
 
 export const scheduleUpdates = defineCommand({
   name: 'stack-update.schedule',
-  since,
   schema: Closed({ stack: StackName, schedule: Null(StoredSchedule) }),
   apply: (change, { stack, schedule }) => {
     const all = updateSchedules.all(change.state);
@@ -215,7 +210,6 @@ export const scheduleUpdates = defineCommand({
 /** Begins a scheduled update, unless its window has passed, the stack is down, or an earlier update is paused. */
 export const fireSchedule = defineCommand({
   name: 'stack-update.fire',
-  since,
   leaderOnly: true,
   schema: Closed({ stack: StackName, dueAt: Whole(), nextAt: Null(Whole()) }),
   apply: (change, { stack, dueAt, nextAt }) => {
@@ -335,7 +329,6 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
 /** The command names the update, attempt and state that it was decided on, so a late or repeated command does nothing. */
 export const advanceUpdate = defineCommand({
   name: 'stack-update.advance',
-  since,
   schema: Closed({ stack: StackName, id: Whole(), attempt: Whole(1), state: UpdateState, step: Step }),
   begins: (state, { stack, step }) => {
     if (step.action !== 'apply') return undefined;

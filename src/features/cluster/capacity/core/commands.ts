@@ -7,14 +7,13 @@ import { OK, refused } from '#core/state/results.ts';
 import { describeMove } from '#model/cause.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { LIMITS } from '#model/limits.ts';
-import { MeasuredNeed, NEEDS_VERSION as since } from '#model/needs.ts';
+import { MeasuredNeed } from '#model/needs.ts';
 import { Closed, GenerationSchema, NodeIdSchema, SlotNumber, TaskIdSchema } from '#model/record-schemas.ts';
 import { MAX_NEEDS_PER_COMMAND } from '../model.ts';
 
 /** A task that has been removed meanwhile is skipped. */
 export const recordNeeds = defineCommand({
   name: 'task.needs',
-  since,
   schema: Closed({
     items: Type.Array(Closed({ taskId: TaskIdSchema, need: MeasuredNeed }), { maxItems: MAX_NEEDS_PER_COMMAND }),
   }),
@@ -42,7 +41,6 @@ export type Relief = Static<typeof Relief>;
 /** The proposer keeps killing this replica for lack of memory. For a group, the slot is that of its owner. */
 export const relieveMemory = defineCommand({
   name: 'slot.out-of-memory',
-  since,
   schema: Relief,
   apply(change, { taskId, slot, generation, remedy }) {
     const { state, by: node } = change;

@@ -5,7 +5,6 @@ import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { monoMs, type NodeId } from '#model/ids.ts';
-import { NEEDS_VERSION as since } from '#model/needs.ts';
 import { Closed, Null } from '#model/record-schemas.ts';
 import { tryNextFiring } from '#features/compute/jobs/core.ts';
 import { RebalanceSchedule } from '../model.ts';
@@ -21,12 +20,11 @@ const IDLE_MS = 60_000;
 /** Only the first move of a plan is made, but the later ones decide which that is. */
 const LOOK_AHEAD = 20;
 
-export const rebalanceSchedules = defineRecord({ prefix: 'rebalance-schedule', since, schema: RebalanceSchedule });
+export const rebalanceSchedules = defineRecord({ prefix: 'rebalance-schedule', schema: RebalanceSchedule });
 export const rebalanceSchedule = (state: ClusterState) => rebalanceSchedules.get(state, KEY);
 
 export const setRebalanceSchedule = defineCommand({
   name: 'rebalance.schedule',
-  since,
   schema: Closed({ schedule: Null(RebalanceSchedule) }),
   apply(change, { schedule }) {
     if (schedule === null) rebalanceSchedules.delete(change, KEY);

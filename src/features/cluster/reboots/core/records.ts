@@ -9,7 +9,7 @@ import type { NodeId } from '#model/ids.ts';
 import { Closed, NodeIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
 import { turnTaking } from '#features/cluster/peer-upgrades/core.ts';
 import { Detail, MAX_DETAIL_LENGTH } from '#features/cluster/peer-upgrades/model.ts';
-import { MachineState, POWER_VERSION as since, Reboot, RebootPlan, StoredSchedule } from '../model.ts';
+import { MachineState, Reboot, RebootPlan, StoredSchedule } from '../model.ts';
 
 // This file defines the records and commands of reboots and shutdowns. README.md has the rules.
 
@@ -17,12 +17,11 @@ const KEY = 'latest';
 const BootId = Str(64);
 const Reason = Type.Enum(['reboot', 'shutdown']);
 
-const reboots = defineRecord({ prefix: 'reboot', since, schema: Reboot });
-export const schedules = defineRecord({ prefix: 'reboot-schedule', since, schema: StoredSchedule });
+const reboots = defineRecord({ prefix: 'reboot', schema: Reboot });
+export const schedules = defineRecord({ prefix: 'reboot-schedule', schema: StoredSchedule });
 /** A machine reboots only while its boot id equals `bootId`, so no record can reboot it twice. */
 export const rebootMachines = defineRecord({
   prefix: 'reboot-machine',
-  since,
   schema: Closed({ state: MachineState, detail: Detail, bootId: BootId }),
 });
 
@@ -30,7 +29,6 @@ const Departure = { reason: Reason, bootId: BootId, abilities: Type.Array(Str(64
 /** An absence lasts from a machine's planned stop until its return. `isSaved` means that its tasks' last backups were taken. */
 export const absences = defineRecord({
   prefix: 'absence',
-  since,
   schema: Closed({ ...Departure, isSaved: Type.Boolean(), backAs: Type.Optional(BootId) }),
 });
 
@@ -79,7 +77,6 @@ function start(change: Change, { ifRequired, timeoutMs }: RebootPlan): void {
 
 export const startReboot = defineCommand({
   name: 'reboot.start',
-  since,
   schema: RebootPlan,
   apply: (change, plan) => {
     if (isUnderWay(change.state)) return refused('refused', 'one is under way; see task-org cluster reboot --status');
@@ -90,7 +87,6 @@ export const startReboot = defineCommand({
 
 export const endReboot = defineCommand({
   name: 'reboot.end',
-  since,
   schema: Closed({ id: Whole(), state: Type.Enum(['stopped', 'cancelled', 'done']), reason: Detail }),
   apply: (change, { id, state, reason }) => {
     const reboot = latestReboot(change.state);
@@ -116,7 +112,6 @@ const NEXT_STATES: Readonly<Partial<Record<MachineState, readonly MachineState[]
 
 export const setMachine = defineCommand({
   name: 'reboot.machine',
-  since,
   schema: Closed({
     id: Whole(),
     node: NodeIdSchema,
@@ -139,7 +134,6 @@ export const setMachine = defineCommand({
 
 export const setSchedule = defineCommand({
   name: 'reboot.schedule',
-  since,
   schema: Closed({ schedule: Null(StoredSchedule) }),
   apply: (change, { schedule }) => {
     if (schedule === null) schedules.delete(change, KEY);
@@ -153,7 +147,6 @@ const MAX_LATE_MS = 3_600_000;
 
 export const fireSchedule = defineCommand({
   name: 'reboot.fire',
-  since,
   schema: Closed({ dueAt: Whole(), nextAt: Null(Whole()) }),
   apply: (change, { dueAt, nextAt }) => {
     const schedule = rebootSchedule(change.state);
@@ -170,7 +163,6 @@ export const fireSchedule = defineCommand({
 /** A machine reboots only after this command is committed, which happens once per turn. */
 export const beginAbsence = defineCommand({
   name: 'absence.begin',
-  since,
   schema: Closed({ ...Departure, node: NodeIdSchema }),
   apply: (change, { node, ...departure }) => {
     const turn = rebootMachines.get(change.state, node);
@@ -188,7 +180,6 @@ export const beginAbsence = defineCommand({
 
 export const updateAbsence = defineCommand({
   name: 'absence.update',
-  since,
   schema: Closed({ node: NodeIdSchema, isSaved: Type.Boolean(), backAs: Type.Optional(BootId) }),
   apply: (change, { node, ...fields }) => {
     const absence = absences.get(change.state, node);
@@ -199,7 +190,6 @@ export const updateAbsence = defineCommand({
 
 export const endAbsence = defineCommand({
   name: 'absence.end',
-  since,
   schema: Closed({ node: NodeIdSchema }),
   apply: (change, { node }) => {
     const { backAs, bootId, reason } = absences.get(change.state, node) ?? {};

@@ -161,21 +161,18 @@ const NEW_SESSION = { ...SESSION, parameters: Type.Optional(SessionValues) };
 
 export const applyChainCommand = defineCommand({
   name: 'chain.apply',
-  since: 8,
   schema: Closed({ spec: ChainSpec, start: Type.Boolean() }),
   apply: (change, { spec, start }) => (start ? runChain(change, spec) : putChain(change, spec)),
 });
 
 export const removeChainCommand = defineCommand({
   name: 'chain.remove',
-  since: 8,
   schema: Closed({ chain: ChainName, force: Type.Boolean() }),
   apply: (change, { chain, force }) => removeChain(change, chain, force),
 });
 
 export const initSessionCommand = defineCommand({
   name: 'chain.init',
-  since: 8,
   schema: Closed(NEW_SESSION),
   apply: (change, { chain, session: name, parameters }) => {
     const before = sessionOf(change.state, chain, name);
@@ -189,21 +186,18 @@ export const initSessionCommand = defineCommand({
 
 export const startSessionCommand = defineCommand({
   name: 'chain.start',
-  since: 8,
   schema: Closed({ ...NEW_SESSION, plan: Type.Optional(Plan), expiresAt: Type.Optional(WallSchema) }),
   apply: (change, { chain, session, ...options }) => startSession(change, chain, session, options),
 });
 
 export const stopSessionCommand = defineCommand({
   name: 'chain.stop',
-  since: 8,
   schema: Closed(SESSION),
   apply: (change, { chain, session }) => stopSession(change, chain, session),
 });
 
 export const deleteSessionCommand = defineCommand({
   name: 'chain.delete',
-  since: 8,
   schema: Closed({ ...SESSION, force: Type.Boolean() }),
   apply: (change, { chain, session, force }) => {
     const record = sessionOf(change.state, chain, session);
@@ -214,7 +208,6 @@ export const deleteSessionCommand = defineCommand({
 /** From the agent that reads a source. `message` has the counts at the end of the stream, and before that its problem, if any. */
 export const reportSource = defineCommand({
   name: 'chain.source',
-  since: 12,
   schema: Closed({ ...SESSION, task: Str(63), reader: Whole(), hasEnded: Type.Boolean(), message: Str(512) }),
   apply: (change, { chain, session: name, task, reader, hasEnded, message }) => {
     const session = sessionOf(change.state, chain, name);
@@ -241,7 +234,6 @@ export const reportSource = defineCommand({
 
 export const recordMeasurements = defineCommand({
   name: 'chain.measured',
-  since: 8,
   schema: Closed({ chain: ChainName, measured: Measurements }),
   apply: (change, { chain, measured }) => {
     const record = chains.get(change.state, chain);
@@ -261,7 +253,6 @@ export const recordMeasurements = defineCommand({
 
 export const recordLinks = defineCommand({
   name: 'chain.links',
-  since: 8,
   schema: Closed({ node: NodeIdSchema, measured: Links }),
   apply: (change, { node, measured }) => {
     for (const id of [...links.all(change.state).keys()].sort())

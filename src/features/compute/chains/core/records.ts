@@ -6,11 +6,11 @@ import { hashText } from '#model/rendezvous.ts';
 import { ChainRecord, DEFAULT_SESSION, Links, SessionRecord, type Variant } from '../model.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 
-export const chains = defineRecord({ prefix: 'chain', schema: ChainRecord, since: 8, exported: true });
+export const chains = defineRecord({ prefix: 'chain', schema: ChainRecord, exportedSince: 8 });
 /** By `CHAIN.SESSION`. */
-export const sessions = defineRecord({ prefix: 'chain-session', schema: SessionRecord, since: 8, exported: true });
+export const sessions = defineRecord({ prefix: 'chain-session', schema: SessionRecord, exportedSince: 8 });
 /** By the id of the machine that measured them. */
-export const links = defineRecord({ prefix: 'chain-links', schema: Links, since: 8 });
+export const links = defineRecord({ prefix: 'chain-links', schema: Links });
 
 export const sessionKey = (chain: string, session = DEFAULT_SESSION): string => `${chain}.${session}`;
 

@@ -185,7 +185,6 @@ export type Step = Type.Static<typeof Step>;
 /** A decision of the master about one version of a session. */
 export const advanceSession = defineCommand({
   name: 'chain.advance',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ chain: ChainName, session: SessionName, version: Whole(), step: Step }),
   apply: (change, { chain, session: name, version, step }) => {
@@ -224,7 +223,6 @@ export function isOrphan(state: ClusterState, name: string): boolean {
 
 export const removeOrphans = defineCommand({
   name: 'chain.remove-orphans',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ tasks: TaskNames }),
   apply: (change, { tasks }) => {

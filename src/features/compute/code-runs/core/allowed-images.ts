@@ -17,8 +17,7 @@ const Images = Type.Array(Str(512), { maxItems: MAX_ALLOWED_IMAGES });
 export const imageLists = defineRecord({
   prefix: 'code-images',
   schema: Images,
-  since: ALLOWED_IMAGES_SINCE,
-  exported: true,
+  exportedSince: ALLOWED_IMAGES_SINCE,
 });
 
 export const allowedImages = (state: ClusterState): readonly string[] => imageLists.get(state, KEY) ?? DEFAULT_IMAGES;
@@ -33,7 +32,6 @@ export function isAllowedImage(state: ClusterState, reference: string): boolean 
 /** The entries are normalized. */
 export const changeAllowedImages = defineCommand({
   name: 'code.images',
-  since: ALLOWED_IMAGES_SINCE,
   schema: Closed({ images: Images, allow: Type.Boolean() }),
   apply: (change, { images, allow }) => {
     const before = allowedImages(change.state);

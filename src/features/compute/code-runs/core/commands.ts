@@ -5,7 +5,6 @@ import type { Change, ClusterState } from '#core/state/types.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import {
   CODE_LIMITS,
-  CODE_SINCE as since,
   Executor,
   Holders,
   isAssigned,
@@ -22,9 +21,9 @@ import {
 // Exactly one result: a report counts only for the current attempt of an active run, and a final status moves the run to
 // `finishedRuns`, where no command changes its result.
 
-export const activeRuns = defineRecord({ prefix: 'code-run', schema: Run, since });
-export const finishedRuns = defineRecord({ prefix: 'code-result', schema: Run, since });
-export const executors = defineRecord({ prefix: 'code-executor', schema: Executor, since });
+export const activeRuns = defineRecord({ prefix: 'code-run', schema: Run });
+export const finishedRuns = defineRecord({ prefix: 'code-result', schema: Run });
+export const executors = defineRecord({ prefix: 'code-executor', schema: Executor });
 
 export const getRun = (state: ClusterState, id: string): Run | undefined =>
   activeRuns.get(state, id) ?? finishedRuns.get(state, id);
@@ -49,7 +48,6 @@ function updateAttempt(change: Change, id: string, attempt: number, fields: Part
 
 export const submitRun = defineCommand({
   name: 'code.submit',
-  since,
   schema: Submission,
   apply: (change, submission) => {
     if (getRun(change.state, submission.id)) return OK;
@@ -72,7 +70,6 @@ export const submitRun = defineCommand({
 
 export const assignRun = defineCommand({
   name: 'code.assign',
-  since,
   leaderOnly: true,
   schema: Closed({ ...Attempt, node: NodeIdSchema }),
   apply: (change, { id, attempt, node }) => {
@@ -84,14 +81,12 @@ export const assignRun = defineCommand({
 
 export const markRunning = defineCommand({
   name: 'code.running',
-  since,
   schema: Closed(Attempt),
   apply: (change, { id, attempt }) => updateAttempt(change, id, attempt, { status: 'running' }),
 });
 
 export const finishRun = defineCommand({
   name: 'code.finish',
-  since,
   schema: Closed({ ...Attempt, ...Outcome.properties }),
   apply: (change, { id, attempt, ...outcome }) => {
     const { execute, cases = [] } = outcome;
@@ -104,7 +99,6 @@ export const finishRun = defineCommand({
 /** The attempt ended through no fault of the program. */
 export const failAttempt = defineCommand({
   name: 'code.fail',
-  since,
   schema: Closed({ ...Attempt, message: Str(CODE_LIMITS.messageLength) }),
   apply: (change, { id, attempt, message }) =>
     updateAttempt(change, id, attempt, {
@@ -115,7 +109,6 @@ export const failAttempt = defineCommand({
 
 export const cancelRun = defineCommand({
   name: 'code.cancel',
-  since,
   schema: Closed({ id: RunId }),
   apply: (change, { id }) => {
     const run = getRun(change.state, id);
@@ -128,7 +121,6 @@ export const cancelRun = defineCommand({
 
 export const setHolders = defineCommand({
   name: 'code.holders',
-  since,
   schema: Closed({ id: RunId, set: oneOf(['input', 'output']), holders: Holders }),
   apply: (change, { id, set, holders }) => {
     const run = getRun(change.state, id);
@@ -139,7 +131,6 @@ export const setHolders = defineCommand({
 
 export const pruneRuns = defineCommand({
   name: 'code.prune',
-  since,
   leaderOnly: true,
   schema: Type.Array(RunId, { maxItems: 1000 }),
   apply: (change, ids) => {
@@ -150,7 +141,6 @@ export const pruneRuns = defineCommand({
 
 export const announceExecutor = defineCommand({
   name: 'code.executor',
-  since,
   schema: Executor,
   apply: (change, executor) => {
     const members: ReadonlyMap<string, unknown> = change.state.peers;

@@ -37,7 +37,6 @@ export type TaskOutput = Static<typeof TaskOutput>;
 export const outputs = defineRecord({
   prefix: 'job-output',
   schema: Closed({ tasks: Type.Array(TaskOutput) }),
-  since: 9,
 });
 
 export const outputsOf = (state: ClusterState, job: string): readonly TaskOutput[] =>
@@ -46,7 +45,6 @@ export const outputsOf = (state: ClusterState, job: string): readonly TaskOutput
 /** Only the replica that currently runs the task is accepted, so an earlier attempt or generation cannot replace a result. */
 export const recordOutput = defineCommand({
   name: 'job-output.record',
-  since: 9,
   schema: Closed({
     taskId: TaskIdSchema,
     generation: GenerationSchema,
@@ -67,7 +65,6 @@ export const recordOutput = defineCommand({
 
 export const setOutputHolders = defineCommand({
   name: 'job-output.holders',
-  since: 9,
   schema: Closed({ job: JobName, root: ChunkIdSchema, holders: Holders }),
   apply: (c, { job, root, holders }) => {
     const tasks = outputsOf(c.state, job);

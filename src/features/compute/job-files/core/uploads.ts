@@ -14,7 +14,6 @@ const PRUNED_AT_ONCE = 256;
 
 export const recordUpload = defineCommand({
   name: 'job-upload.record',
-  since: 9,
   schema: Closed({ root: ChunkIdSchema, holders: Holders, files: Whole(), sizeBytes: Whole() }),
   apply: (c, { root, ...upload }) => {
     if (uploads.all(c.state).size >= INPUT_LIMITS.uploads && !uploads.get(c.state, root))
@@ -26,7 +25,6 @@ export const recordUpload = defineCommand({
 
 export const setUploadHolders = defineCommand({
   name: 'job-upload.holders',
-  since: 9,
   schema: Closed({ root: ChunkIdSchema, holders: Holders }),
   apply: (c, { root, holders }) => {
     const upload = uploads.get(c.state, root);
@@ -47,7 +45,6 @@ function unusedUploads(state: ClusterState, now: number): Set<string> {
 /** Checks again in log order, because a job may have been submitted since the leader looked. */
 export const pruneUploads = defineCommand({
   name: 'job-upload.prune',
-  since: 9,
   leaderOnly: true,
   schema: Closed({ roots: Type.Array(ChunkIdSchema, { maxItems: PRUNED_AT_ONCE }) }),
   apply: (c, { roots }) => {

@@ -15,7 +15,7 @@ export type Upload = (archive: AsyncIterable<Uint8Array>, signal: AbortSignal) =
 export const createUpload =
   ({ driver, clock }: FeatureContext, snapshots: Snapshots): Upload =>
   async (archive, signal) => {
-    if (!clusterSupports(driver.peer.state(), recordUpload.since))
+    if (!clusterSupports(driver.peer.state(), 9))
       throw new TaskOrgError('wrong_version', 'job files need every machine to run this release', {
         hint: 'finish the upgrade; task-org node ls shows the versions',
       });

@@ -95,7 +95,7 @@ function submit(c: Change, submission: JobSubmission): ApplyResult {
   return OK;
 }
 
-export const submitJob = defineCommand({ name: 'job.submit', since: 8, schema: JobSubmission, apply: submit });
+export const submitJob = defineCommand({ name: 'job.submit', schema: JobSubmission, apply: submit });
 
 /** The job as the leader saw it when it decided. */
 const JobVersion = Closed({ name: JobName, index: Whole(), attempt: Whole(), state: Type.String({ maxLength: 16 }) });
@@ -126,7 +126,6 @@ const Placement = Closed({ node: NodeIdSchema, capacity: Capacity, cpuset: Type.
 
 export const startJob = defineCommand({
   name: 'job.start',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ job: JobVersion, strategy: Strategy, placements: Type.Array(Placement) }),
   apply: (c, body) => {
@@ -141,7 +140,6 @@ export const startJob = defineCommand({
 
 export const abortJob = defineCommand({
   name: 'job.abort',
-  since: 8,
   leaderOnly: true,
   schema: Closed({
     job: JobVersion,
@@ -164,7 +162,6 @@ function cancel(c: Change, name: string): void {
 
 export const cancelJob = defineCommand({
   name: 'job.cancel',
-  since: 8,
   schema: Closed({ name: JobName }),
   apply: (c, { name }) => {
     if (schedules.get(c.state, name))
@@ -177,7 +174,6 @@ export const cancelJob = defineCommand({
 
 export const removeJob = defineCommand({
   name: 'job.remove',
-  since: 8,
   schema: Closed({ name: JobName, force: Type.Boolean() }),
   apply: (c, { name, force }) => {
     if (schedules.get(c.state, name)) {
@@ -207,7 +203,6 @@ export const removeJob = defineCommand({
 
 export const addSchedule = defineCommand({
   name: 'job.schedule',
-  since: 8,
   schema: ScheduleRecord,
   apply: (c, schedule) => {
     const { name } = schedule.spec;
@@ -227,7 +222,6 @@ export const addSchedule = defineCommand({
 /** Compare-and-set on `nextAt`: a firing counts once, however many leaders propose it. */
 export const fireSchedule = defineCommand({
   name: 'job.fire',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ name: JobName, dueAt: Whole(), nextAt: Null(Whole()) }),
   apply: (c, { name, dueAt, nextAt }) => {
@@ -250,7 +244,6 @@ export const SettingsPatch = Type.Partial(SchedulerSettings, CLOSED);
 
 export const configureScheduler = defineCommand({
   name: 'job.configure',
-  since: 8,
   schema: SettingsPatch,
   apply: (c, patch) => {
     settings.put(c, SETTINGS_ID, { ...settingsOf(c.state), ...patch });

@@ -16,10 +16,10 @@ import {
 
 // The tables, and an index that is derived from them so that no command or batch reads the whole queue.
 
-export const jobs = defineRecord({ prefix: 'job', schema: JobRecord, since: 8 });
-export const submissions = defineRecord({ prefix: 'job-submission', schema: JobSubmission, since: 8 });
-export const schedules = defineRecord({ prefix: 'job-schedule', schema: ScheduleRecord, since: 8, exported: true });
-export const settings = defineRecord({ prefix: 'job-scheduler', schema: SchedulerSettings, since: 8, exported: true });
+export const jobs = defineRecord({ prefix: 'job', schema: JobRecord });
+export const submissions = defineRecord({ prefix: 'job-submission', schema: JobSubmission });
+export const schedules = defineRecord({ prefix: 'job-schedule', schema: ScheduleRecord, exportedSince: 8 });
+export const settings = defineRecord({ prefix: 'job-scheduler', schema: SchedulerSettings, exportedSince: 8 });
 
 export const SETTINGS_ID = 'settings';
 export const settingsOf = (state: ClusterState): SchedulerSettings =>

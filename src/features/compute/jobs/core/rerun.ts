@@ -30,7 +30,6 @@ function dependentRefusal(state: ClusterState, chosen: readonly JobRecord[]): Re
 /** Queues finished jobs again under their own names. Attempts keep counting, so no task id or attempt is used twice. */
 export const rerunJob = defineCommand({
   name: 'job.rerun',
-  since: 9,
   schema: Closed({ name: JobName, failedOnly: Type.Boolean(), requestId: Str(64) }),
   apply: (c, { name, failedOnly, requestId }) => {
     const { state } = c;

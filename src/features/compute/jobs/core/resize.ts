@@ -15,7 +15,6 @@ import { indexOf } from './records.ts';
 /** Changes a task's limits without raising its version, so that its replicas keep running. */
 export const resizeTask = defineCommand({
   name: 'task.resize',
-  since: 8,
   schema: Closed({
     taskId: TaskIdSchema,
     cpus: Type.Optional(Type.Number({ minimum: 0, maximum: 4096 })),

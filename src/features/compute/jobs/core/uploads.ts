@@ -5,7 +5,7 @@ import { UploadRecord } from '../model/files.ts';
 import type { JobSpec } from '../model.ts';
 
 /** The job-files feature adds and prunes these. Submissions check them in log order, so no job names a pruned upload. */
-export const uploads = defineRecord({ prefix: 'job-upload', schema: UploadRecord, since: 9 });
+export const uploads = defineRecord({ prefix: 'job-upload', schema: UploadRecord });
 
 /** Ties the upload's lifetime to the jobs that use it. Call it after all other checks, because it changes the record. */
 export function useUpload(c: Change, { files }: JobSpec): Refusal | undefined {

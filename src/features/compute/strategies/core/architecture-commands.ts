@@ -34,7 +34,6 @@ export const dataSetsOf = (state: ClusterState, architecture: string): DataSet[]
 
 export const addArchitecture = defineCommand({
   name: 'architecture.add',
-  since: 8,
   schema: Architecture,
   apply: (change, architecture) => {
     const { name } = architecture;
@@ -51,7 +50,6 @@ export const addArchitecture = defineCommand({
 
 export const removeArchitecture = defineCommand({
   name: 'architecture.remove',
-  since: 8,
   schema: Closed({ name: Name, data: Type.Boolean() }),
   apply: (change, { name, data }) => {
     const { state } = change;
@@ -76,7 +74,6 @@ export const removeArchitecture = defineCommand({
 /** A phase that is left out keeps its files. */
 export const addData = defineCommand({
   name: 'architecture.add-data',
-  since: 8,
   schema: DataSet,
   apply: (change, set) => {
     const { state } = change;
@@ -113,7 +110,6 @@ function removeFiles(change: Change, seed: string | undefined): void {
 
 export const removeData = defineCommand({
   name: 'architecture.remove-data',
-  since: 8,
   schema: Closed({ architecture: Name, name: Name }),
   apply: (change, { architecture, name }) => {
     const set = dataSets.get(change.state, `${architecture}.${name}`);

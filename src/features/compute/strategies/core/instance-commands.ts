@@ -72,7 +72,6 @@ export function lifecycleRefusal(
 
 export const configureInstance = defineCommand({
   name: 'architecture.configure',
-  since: 8,
   schema: Configuration,
   apply: (change, configuration) => {
     const refusal = configureRefusal(change.state, [configuration], null);
@@ -85,7 +84,6 @@ export const configureInstance = defineCommand({
 
 export const associateInstance = defineCommand({
   name: 'architecture.associate',
-  since: 8,
   schema: Closed({ name: InstanceName, constraints: Constraints }),
   apply: (change, { name, constraints }) => {
     const refusal = lifecycleRefusal(change.state, name, 'associate');
@@ -99,7 +97,6 @@ export const Storage = Type.Record(EntityName, Type.Array(Str(256), { maxItems: 
 
 export const startInstance = defineCommand({
   name: 'architecture.start',
-  since: 8,
   schema: Closed({ name: InstanceName, phase: Phase, data: Null(Name), storage: Storage }),
   apply: (change, { name, phase, data, storage }) =>
     lifecycleRefusal(change.state, name, phase) ?? startPhase(change, name, phase, data, storage),
@@ -107,7 +104,6 @@ export const startInstance = defineCommand({
 
 export const endInstance = defineCommand({
   name: 'architecture.end',
-  since: 8,
   schema: Closed({ name: InstanceName, call: OneOf('undeploy', 'remove') }),
   apply: (change, { name, call }) => {
     const refusal = lifecycleRefusal(change.state, name, call);
@@ -126,7 +122,6 @@ const currentInstance = (state: ClusterState, { name, deployment }: { name: stri
 /** Stops these tasks. With none, removes all of them and completes the undeployment. */
 export const windDown = defineCommand({
   name: 'architecture.wind-down',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ ...DEPLOYMENT, stop: Type.Array(Str(63), { maxItems: 200 }) }),
   apply: (change, body) => {
@@ -140,7 +135,6 @@ export const windDown = defineCommand({
 /** Records what references resolve to, and restarts the entities that were started with other values. */
 export const bindValues = defineCommand({
   name: 'architecture.bind',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ ...DEPLOYMENT, values: Values }),
   apply: (change, body) => {
@@ -161,7 +155,6 @@ export const bindValues = defineCommand({
 
 export const reportOutput = defineCommand({
   name: 'architecture.output',
-  since: 8,
   schema: Closed({ ...DEPLOYMENT, entity: EntityName, sealed: Str(2 * STRATEGY_LIMITS.outputBytes), error: Line }),
   apply: (change, body) => {
     const instance = currentInstance(change.state, body);
@@ -176,7 +169,6 @@ export const reportOutput = defineCommand({
 
 export const reportQuality = defineCommand({
   name: 'architecture.quality',
-  since: 8,
   schema: Closed({ ...DEPLOYMENT, report: Report }),
   apply: (change, body) => {
     const { report } = body;

@@ -88,7 +88,6 @@ function definitionRefusal(
 
 export const defineStrategy = defineCommand({
   name: 'strategy.define',
-  since: 8,
   schema: Closed({ definition: StrategyDefinition, configurations: Type.Array(Configuration) }),
   apply: (change, { definition, configurations }) => {
     const { name } = definition;
@@ -129,7 +128,6 @@ const NEXT_CALL: Readonly<Record<Strategy['state'], string>> = {
 /** `data` replaces the data set of every member that takes files. */
 export const controlStrategy = defineCommand({
   name: 'strategy.control',
-  since: 8,
   schema: Closed({ name: Name, call: Call, constraints: Constraints, data: Null(Name) }),
   apply: (change, { name, call, constraints, data }) => {
     const { state } = change;

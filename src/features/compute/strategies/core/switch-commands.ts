@@ -157,7 +157,6 @@ function applyStep(change: Change, strategy: Strategy, step: Step): ApplyResult 
 
 export const advanceStrategy = defineCommand({
   name: 'strategy.advance',
-  since: 8,
   leaderOnly: true,
   schema: Closed({ name: Name, revision: Whole(), step: Step }),
   apply: (change, { name, revision, step }) => {

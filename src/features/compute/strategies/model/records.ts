@@ -200,13 +200,16 @@ const Strategy = Closed({
 });
 export type Strategy = Static<typeof Strategy>;
 
-const table = { since: 8, exported: true };
-export const architectures = defineRecord({ prefix: 'architecture', schema: Architecture, ...table });
+export const architectures = defineRecord({ prefix: 'architecture', schema: Architecture, exportedSince: 8 });
 /** By `ARCHITECTURE.NAME`. */
-export const dataSets = defineRecord({ prefix: 'architecture-data', schema: DataSet, ...table });
-export const configurations = defineRecord({ prefix: 'architecture-configuration', schema: Configuration, ...table });
-export const instances = defineRecord({ prefix: 'architecture-instance', schema: Instance, ...table });
-export const strategies = defineRecord({ prefix: 'strategy', schema: Strategy, ...table });
+export const dataSets = defineRecord({ prefix: 'architecture-data', schema: DataSet, exportedSince: 8 });
+export const configurations = defineRecord({
+  prefix: 'architecture-configuration',
+  schema: Configuration,
+  exportedSince: 8,
+});
+export const instances = defineRecord({ prefix: 'architecture-instance', schema: Instance, exportedSince: 8 });
+export const strategies = defineRecord({ prefix: 'strategy', schema: Strategy, exportedSince: 8 });
 
 /** What needs files or disk space: each entity, or the chain as a whole. */
 export const consumersOf = ({

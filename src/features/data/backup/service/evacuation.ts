@@ -19,7 +19,7 @@ export function extendOnProgress(
   let extendedAt = clock.mono();
   return () => {
     const byMs = Math.min(MAX_EXTENSION_MS, Math.round(clock.mono() - extendedAt));
-    if (byMs < EXTEND_EVERY_MS || !clusterSupports(peer.state(), extendHandOver.since)) return;
+    if (byMs < EXTEND_EVERY_MS || !clusterSupports(peer.state(), 9)) return;
     extendedAt = clock.mono();
     const body = { taskId: task.id, slot, generation, byMs };
     // A lost extension costs only its own share of the limit.

@@ -13,7 +13,6 @@ import {
   Findings,
   formerTargets,
   OFFSITE_LIMITS,
-  OFFSITE_VERSION,
   pins,
   Roots,
   type Run,
@@ -28,7 +27,6 @@ import {
 } from '../model.ts';
 import { withReason } from './machines.ts';
 
-const since = OFFSITE_VERSION;
 const name = TargetName;
 const NO_TARGET = refused('not_found', 'there is no such target');
 const SUPERSEDED = refused('stale', 'the run has ended, or was given to another machine');
@@ -59,7 +57,6 @@ export const NO_HISTORY = { runs: [], results: [], backup: { failures: 0 }, veri
 
 export const addTarget = defineCommand({
   name: 'offsite.add',
-  since,
   schema: Type.Pick(Target, ['name', 'url', 'endpoint', 'sealed', 'settings'], CLOSED),
   apply: (change, added) => {
     const refusal = additionRefusal(change.state, added);
@@ -74,7 +71,6 @@ export const addTarget = defineCommand({
 
 export const updateTarget = defineCommand({
   name: 'offsite.update',
-  since,
   schema: Closed({ name, addedAt: Whole(), sealed: Sealed, settings: TargetSettings }),
   apply: (change, { name, addedAt, sealed, settings }) => {
     const target = targets.get(change.state, name);
@@ -111,7 +107,6 @@ export function replaceAccess(change: Change, replaced: Static<typeof ReplacedAc
 
 export const removeTarget = defineCommand({
   name: 'offsite.remove',
-  since,
   schema: Closed({ name }),
   apply: (change, { name }) => {
     if (formerTargets.get(change.state, name)) formerTargets.delete(change, name);
@@ -127,7 +122,6 @@ export const removeTarget = defineCommand({
 /** The run's id is the index of this command. */
 export const requestRun = defineCommand({
   name: 'offsite.request',
-  since,
   schema: Closed({ name, request: RunRequest }),
   apply: (change, { name, request }) => {
     const target = targets.get(change.state, name);
@@ -142,7 +136,6 @@ export const requestRun = defineCommand({
 
 export const assignRun = defineCommand({
   name: 'offsite.assign',
-  since,
   leaderOnly: true,
   schema: Closed({ name, id: Whole(), node: NodeIdSchema }),
   apply: (change, { name, id, node }) => {
@@ -159,7 +152,6 @@ export const assignRun = defineCommand({
 /** Fails a run that no machine is left to try. */
 export const abandonRun = defineCommand({
   name: 'offsite.abandon',
-  since,
   leaderOnly: true,
   schema: Closed({ name, id: Whole(), error: Failure }),
   apply: (change, { name, id, error }) => {
@@ -172,7 +164,6 @@ export const abandonRun = defineCommand({
 
 export const reportStale = defineCommand({
   name: 'offsite.stale',
-  since,
   leaderOnly: true,
   schema: Closed({ name }),
   apply: (change, { name }) => {
@@ -192,7 +183,6 @@ const attemptCommand = <P extends TProperties>(
 ) =>
   defineCommand({
     name: command,
-    since,
     schema: Closed({ name, epoch: Whole(), ...properties }),
     apply: (change, checked) => {
       const body = checked as Static<Type.TObject<P>> & { name: string; epoch: number };

@@ -19,7 +19,6 @@ export const SETTLED_MS = 10 * 60_000;
 const Seed = Type.String({ pattern: SEED_PATTERN });
 /** Identifies a folder of a machine. Only that machine knows its path. */
 const Folder = Closed({ node: NodeIdSchema, id: Str(32) });
-const STORED = { since: EDITS_VERSION, restorable: true };
 
 const Home = Closed({
   /** Absent if the bind was last deployed from a place that no peer watches. */
@@ -31,13 +30,13 @@ const Home = Closed({
 });
 
 /** By volume. */
-export const bindHomes = defineRecord({ prefix: 'mount-home', schema: Home, ...STORED });
+export const bindHomes = defineRecord({ prefix: 'mount-home', schema: Home, restorable: true });
 
 /** By a seed that specs name: the files that their read-only mounts get in its place. */
 export const bindEdits = defineRecord({
   prefix: 'mount-edit',
   schema: Closed({ seed: Seed, at: Whole(), settled: Type.Optional(Seed) }),
-  ...STORED,
+  restorable: true,
 });
 
 const isStored = (state: ClusterState, seed: string): boolean => state.dataSets.has(dataSetOf(seed, 0));
@@ -93,7 +92,6 @@ export function discardEditsOf(change: Change, spec: TaskSpec): void {
 
 export const recordHomes = defineCommand({
   name: 'mounts.homes',
-  since: EDITS_VERSION,
   schema: Closed({
     binds: Type.Array(Closed({ volume: Str(63), home: Home }), { maxItems: MAX_BINDS_PER_COMMAND }),
     /** Leaves the binds alone that have a record. */
@@ -111,7 +109,6 @@ export const recordHomes = defineCommand({
 
 export const recordEdit = defineCommand({
   name: 'mounts.edit',
-  since: EDITS_VERSION,
   schema: Closed({ volume: Str(63), folder: Folder, seed: Seed, deleted: Whole() }),
   apply: (change, { volume, folder, seed, deleted }) => {
     const { state, at } = change;

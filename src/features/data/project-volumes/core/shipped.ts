@@ -35,7 +35,6 @@ export function shippedRefusal(state: ClusterState, seeds: readonly string[]): R
 
 export const releaseShipped = defineCommand({
   name: 'mounts.release-shipped',
-  since: SHIPPED_VERSION,
   leaderOnly: true,
   schema: Type.Object({ seeds: Type.Array(ShippedSeed, { maxItems: RELEASED_AT_ONCE }) }, CLOSED),
   apply: (change, { seeds }) => {

@@ -48,7 +48,6 @@ export function whyNoEdits(state: ClusterState, set: DataSetId, stack: string | 
 /** Makes the proposer the primary of a term at rest. A mount changes no file, so a volume that was saved stays so. */
 export const openAtRest = defineCommand({
   name: 'replication.open-at-rest',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, revision: Whole(1), mountId: RandomIdSchema }),
   apply: (c, { set, id, revision, mountId }) => {
     const { state, by } = c;
@@ -66,7 +65,6 @@ export const openAtRest = defineCommand({
 /** Precedes the writes of a term at rest. The new revision makes every earlier `markSavedAtRest` stale. */
 export const beginEdits = defineCommand({
   name: 'replication.edit',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, term: Whole(1), stack: Type.Optional(Str(63)) }),
   apply: (c, { set, id, term, stack }) => {
     const { state, by } = c;
@@ -84,7 +82,6 @@ export const beginEdits = defineCommand({
 /** The backup `root` has all data of a volume that may still be mounted at rest. It was begun at `revision`. */
 export const markSavedAtRest = defineCommand({
   name: 'replication.saved-at-rest',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, revision: Whole(1), root: ChunkIdSchema }),
   apply: (c, { set, id, revision, root }) => {
     const volume = activeVolume(c.state, set);

@@ -8,7 +8,6 @@ import {
   CopyList,
   DAMAGE_VERSION,
   discardVolume,
-  IN_PLACE_VERSION,
   MAX_LISTED_COPIES,
   RandomIdSchema,
   replicatedVolumes,
@@ -23,7 +22,6 @@ import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, Null, Str, Whole } from '#model/record-schemas.ts';
-import { REPLICATION_VERSION as since } from '#model/task-replication.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { MACHINE_AWAY } from './members.ts';
 
@@ -68,7 +66,6 @@ function putMembers(c: Change, set: DataSetId, volume: VolumeRecord, inSync: rea
  */
 export const createVolume = defineCommand({
   name: 'replication.create',
-  since,
   schema: Closed({
     set: SetSchema,
     id: RandomIdSchema,
@@ -100,7 +97,6 @@ export const createVolume = defineCommand({
  */
 export const openVolume = defineCommand({
   name: 'replication.open',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, revision: Whole(1), mountId: RandomIdSchema, drop: CopyList }),
   apply: (c, { set, id, revision, mountId, drop }) => {
     const { state, by } = c;
@@ -127,7 +123,6 @@ export const openVolume = defineCommand({
 /** The primary changes the members. Once the slot is assigned elsewhere it may not, because it could drop its successor. */
 export const changeMembers = defineCommand({
   name: 'replication.members',
-  since,
   schema: Closed({
     set: SetSchema,
     id: RandomIdSchema,
@@ -151,7 +146,6 @@ export const changeMembers = defineCommand({
 /** A member has found its own copy damaged. Under 0.3.0 the set may become empty; the task then waits for an operator. */
 export const withdrawCopy = defineCommand({
   name: 'replication.withdraw',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, revision: Whole(1), reason: Str(512) }),
   apply: (c, { set, id, revision, reason }) => {
     const volume = replicatedVolumes.get(c.state, set);
@@ -167,7 +161,6 @@ export const withdrawCopy = defineCommand({
 /** The primary of `term`, or the last member, says what is damaged. Null: nothing is any more. */
 export const reportDamage = defineCommand({
   name: 'replication.damage',
-  since: DAMAGE_VERSION,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, term: Whole(1), damage: Null(VolumeDamage) }),
   apply: (c, { set, id, term, damage }) => {
     const volume = replicatedVolumes.get(c.state, set);
@@ -184,7 +177,6 @@ export const reportDamage = defineCommand({
 /** Only adds an event. */
 export const noteRestart = defineCommand({
   name: 'replication.restart',
-  since: DAMAGE_VERSION,
   schema: Closed({ set: SetSchema, cause: Str(512) }),
   apply: (c, { set, cause }) => {
     if (replicatedVolumes.get(c.state, set)?.primary !== c.by) return changed(set);
@@ -201,7 +193,6 @@ export const noteRestart = defineCommand({
 /** The volume has been filled, and from now on the slot continues from it. */
 export const activateVolume = defineCommand({
   name: 'replication.activate',
-  since,
   schema: Closed({ set: SetSchema, mountId: RandomIdSchema, chosen: Str(256) }),
   apply: (c, { set, mountId, chosen }) => {
     const volume = replicatedVolumes.get(c.state, set);
@@ -216,7 +207,6 @@ export const activateVolume = defineCommand({
 /** An operator has chosen a backup, and the backup or branch `base` has all data of the mounted volume, which may now be overwritten. */
 export const deactivateVolume = defineCommand({
   name: 'replication.deactivate',
-  since: IN_PLACE_VERSION,
   schema: Closed({ set: SetSchema, mountId: RandomIdSchema, base: ChunkIdSchema }),
   apply: (c, { set, mountId, base }) => {
     const volume = reusableVolume(c.state, set);
@@ -231,7 +221,6 @@ export const deactivateVolume = defineCommand({
 /** The primary of `term` has unmounted the volume, and the backup `root` has all of its data. */
 export const markSaved = defineCommand({
   name: 'replication.saved',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, term: Whole(1), root: ChunkIdSchema }),
   apply: (c, { set, id, term, root }) => {
     const volume = replicatedVolumes.get(c.state, set);
@@ -244,7 +233,6 @@ export const markSaved = defineCommand({
 /** The volume holds nothing that is not in a backup, and the slot continues without replication. */
 export const retireVolume = defineCommand({
   name: 'replication.retire',
-  since,
   schema: Closed({ set: SetSchema, id: RandomIdSchema, term: Whole(1), isSaved: Type.Boolean() }),
   apply: (c, { set, id, term, isSaved }) => {
     const volume = replicatedVolumes.get(c.state, set);

@@ -33,7 +33,6 @@ export const awaitsImageVolumes = (state: ClusterState, { id, spec, specVersion,
 /** No replica has run yet, so the slots begin again as those of a new task with data. It is no revision that a rollback could undo. */
 export const protectImageVolumes = defineCommand({
   name: 'replication.image-volumes',
-  since: PROTECTION_VERSION,
   schema: Closed({
     taskId: TaskIdSchema,
     volumes: TaskSpec.properties.volumes,

@@ -10,7 +10,6 @@ import {
   deleteTrashEntries,
   isSeedSet,
   openTrash,
-  TRASH_VERSION,
   type Trashed,
   TrashId,
   trashContents,
@@ -123,7 +122,6 @@ export function restoreRefusal(present: ClusterState, entry: Trashed): Refusal |
 
 export const restoreFromTrash = defineCommand({
   name: 'trash.restore',
-  since: TRASH_VERSION,
   schema: Closed({ id: TrashId }),
   begins: (state, { id }) => {
     const entry = trashEntries.get(state, id);
@@ -201,7 +199,6 @@ function putRecords(change: Change, { records, name }: Trashed): void {
 /** Gives the present data of that name one backup from the trash, as a branch. The entry stays as it is. */
 export const recallBackup = defineCommand({
   name: 'trash.recall',
-  since: TRASH_VERSION,
   schema: Closed({ id: TrashId, set: DataSetIdSchema, root: ChunkIdSchema }),
   apply: (change, { id, set, root }) => {
     const { state } = change;

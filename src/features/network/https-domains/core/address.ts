@@ -9,7 +9,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { monoMs } from '#model/ids.ts';
 import { Closed, NodeIdSchema } from '#model/record-schemas.ts';
-import { ADDRESS_TASK, CLUSTER_ADDRESS_VERSION, DOMAINS_VERSION } from '../model.ts';
+import { ADDRESS_TASK, CLUSTER_ADDRESS_VERSION } from '../model.ts';
 import { isHealthy, observeAddressHolder, RECHECK_MS, watchProxies } from './proxy-health.ts';
 
 // Keeps the cluster's floating address on a machine that can serve its clients. Its task's lease keeps it from being on two.
@@ -25,7 +25,6 @@ export function holderOf(state: ClusterState) {
 
 export const moveAddress = defineCommand({
   name: 'domain.move-address',
-  since: DOMAINS_VERSION,
   leaderOnly: true,
   schema: Closed({ to: NodeIdSchema }),
   apply: (change, { to }) => {

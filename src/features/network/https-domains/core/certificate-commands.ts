@@ -6,17 +6,14 @@ import { splitKey } from '#core/state/keys.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { Change } from '#core/state/types.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
-import { DOMAINS_VERSION } from '../model.ts';
 import { ACCOUNT, basisDigest, basisOf, planCertificates } from './certificate-plan.ts';
 import { Certificate, certificates, IssuerKey, issuerKeys, Order, orders, ownCertificates } from './certificates.ts';
 
 const MAX_OWN = 100;
-const since = DOMAINS_VERSION;
 
 /** Without `order`, the attempt has succeeded. */
 export const recordAttempt = defineCommand({
   name: 'certificate.attempt',
-  since,
   leaderOnly: true,
   schema: Closed({
     name: Str(256),
@@ -45,7 +42,6 @@ export const recordAttempt = defineCommand({
 /** An issuer keeps its first key. A key that was created before the latest rotation is ignored. */
 export const setIssuerKey = defineCommand({
   name: 'certificate.set-key',
-  since,
   leaderOnly: true,
   schema: Closed({
     id: Type.Union([Type.Literal('account'), Type.Literal('ca')]),
@@ -62,7 +58,6 @@ export const setIssuerKey = defineCommand({
 /** Deletes those of the records that are still obsolete. */
 export const pruneCertificates = defineCommand({
   name: 'certificate.prune',
-  since,
   leaderOnly: true,
   schema: Closed({ keys: Type.Array(Str(512), { maxItems: 100 }) }),
   apply: (change, { keys }) => {
@@ -80,7 +75,6 @@ export function clearFailures(change: Change, only?: string): void {
 
 export const retryOrders = defineCommand({
   name: 'certificate.retry',
-  since,
   schema: Closed({ name: Type.Optional(Str(256)) }),
   apply: (change, { name }) => {
     clearFailures(change, name);
@@ -91,7 +85,6 @@ export const retryOrders = defineCommand({
 /** Without `certificate`, removes it. */
 export const setOwnCertificate = defineCommand({
   name: 'certificate.set-own',
-  since,
   schema: Closed({ id: Str(256), certificate: Type.Optional(Certificate) }),
   apply: (change, { id, certificate }) => {
     const all = ownCertificates.all(change.state);

@@ -3,7 +3,6 @@ import { defineRecord } from '#core/state/descriptors.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { Bytes, Closed, Str, Whole } from '#model/record-schemas.ts';
 import { DomainName } from '#model/task-domains.ts';
-import { DOMAINS_VERSION } from '../model.ts';
 
 export const CertificateSource = Type.Union([Type.Literal('acme'), Type.Literal('cluster'), Type.Literal('own')]);
 
@@ -25,11 +24,10 @@ export const Certificate = Closed({
 });
 export type Certificate = Static<typeof Certificate>;
 
-const EXPORTED = { since: DOMAINS_VERSION, exported: true };
 /** Those that the cluster has obtained, by domain name. */
-export const certificates = defineRecord({ prefix: 'certificate', schema: Certificate, ...EXPORTED });
+export const certificates = defineRecord({ prefix: 'certificate', schema: Certificate, exportedSince: 10 });
 /** By the start of the SHA-256 fingerprint. */
-export const ownCertificates = defineRecord({ prefix: 'own-certificate', schema: Certificate, ...EXPORTED });
+export const ownCertificates = defineRecord({ prefix: 'own-certificate', schema: Certificate, exportedSince: 10 });
 
 export const IssuerKey = Closed({
   sealedKey: Bytes,
@@ -40,7 +38,7 @@ export const IssuerKey = Closed({
 });
 export type IssuerKey = Static<typeof IssuerKey>;
 /** `account` is the ACME account, and `ca` the CA of private names. */
-export const issuerKeys = defineRecord({ prefix: 'issuer-key', schema: IssuerKey, ...EXPORTED });
+export const issuerKeys = defineRecord({ prefix: 'issuer-key', schema: IssuerKey, exportedSince: 10 });
 
 /** Why the last order failed. */
 export const FailureKind = Type.Union([
@@ -73,7 +71,7 @@ export const Order = Closed({
 });
 export type Order = Static<typeof Order>;
 /** By domain name, from the first attempt until the certificate is stored. */
-export const orders = defineRecord({ prefix: 'certificate-order', schema: Order, since: DOMAINS_VERSION });
+export const orders = defineRecord({ prefix: 'certificate-order', schema: Order });
 
 /** Of the user's own certificates that cover the name, the last to expire. */
 export function ownCertificateFor(state: ClusterState, name: string): Certificate | undefined {

@@ -8,9 +8,7 @@ import { Closed } from '#model/record-schemas.ts';
 import { domainKey } from '#model/task-domains.ts';
 import { networkMode } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { USERS_SINCE } from '#features/cluster/api-access/model.ts';
 import {
-  DOMAINS_VERSION,
   DomainSettings,
   domainSettings,
   domainTasks,
@@ -37,7 +35,6 @@ export const SettingsChange = Closed({
 
 export const configureDomains = defineCommand({
   name: 'domain.configure',
-  since: DOMAINS_VERSION,
   schema: SettingsChange,
   apply: (change, { set, reset }) => {
     const after = { ...settingsOf(change.state), ...set };
@@ -58,7 +55,6 @@ export const configureDomains = defineCommand({
 
 export const publishPage = defineCommand({
   name: 'domain.publish-page',
-  since: USERS_SINCE,
   schema: PublishedPage,
   apply: (change, page) => {
     const { state } = change;

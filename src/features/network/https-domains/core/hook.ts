@@ -12,7 +12,7 @@ import { CLOSED, Closed, GenerationSchema, Str, TaskIdSchema, WallSchema, Whole 
 import type { TaskRecord } from '#model/records.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { apiTokens } from '#features/cluster/api-access/core.ts';
-import { DOMAINS_VERSION, namesOf, SETTINGS_ID, settingsOf } from '../model.ts';
+import { namesOf, SETTINGS_ID, settingsOf } from '../model.ts';
 import { dnsChallenges } from './certificates.ts';
 
 // The user's task that updates DNS. One record holds its input and the generation that its slot had when that was set. Any later
@@ -34,7 +34,7 @@ const HookInput = Closed({
 export type HookInput = Static<typeof HookInput>;
 
 /** Not exported: a restored cluster has other machines, and runs the hook anew. */
-export const hookInputs = defineRecord({ prefix: 'domain-hook', schema: HookInput, since: DOMAINS_VERSION });
+export const hookInputs = defineRecord({ prefix: 'domain-hook', schema: HookInput });
 
 export function inputOf(state: ClusterState, id: TaskId): HookInput | undefined {
   const input = hookInputs.get(state, SETTINGS_ID);
@@ -124,7 +124,6 @@ export function hookEnvironment(state: ClusterState, id: TaskId): Record<string,
 /** Sets the input, and starts a run unless one is under way. `failure` ends that one first. The names may not fit into a command. */
 export const runHook = defineCommand({
   name: 'domain.run-hook',
-  since: DOMAINS_VERSION,
   leaderOnly: true,
   schema: Type.Pick(HookInput, ['taskId', 'addresses', 'challenges', 'failure'], CLOSED),
   apply: (change, { failure, ...body }) => {

@@ -18,7 +18,6 @@ import { TaskSpec } from '#model/task-spec.ts';
 import {
   ADDRESS_TASK,
   CONTROL_DIRECTORY,
-  DOMAINS_VERSION,
   hasDomains,
   HEALTH_PATH,
   imageOf,
@@ -102,7 +101,6 @@ function wantedDocuments(view: View): TaskDocument[] {
 /** Without `spec`, removes the task. The spec travels in the command, since another release would build a different one. */
 export const setManagedTask = defineCommand({
   name: 'domain.set-task',
-  since: DOMAINS_VERSION,
   leaderOnly: true,
   schema: Closed({ name: TaskSpec.properties.name, spec: Type.Optional(TaskSpec), digest: Str(128) }),
   apply: (change, { name, spec, digest }) => {

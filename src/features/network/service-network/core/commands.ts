@@ -10,7 +10,7 @@ import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, Labels } from '#model/record-schemas.ts';
 import { DEFAULT_NETWORK, isOnEveryMachine, networkIssues, networkMode, networksOf } from '#model/task-network.ts';
 import { NetworkName, type TaskSpec } from '#model/task-spec.ts';
-import { DOCKER_NETWORKS_VERSION, ENCRYPTION_VERSION, Endpoint, NetworkConfig, Relayed } from '../model.ts';
+import { ENCRYPTION_VERSION, Endpoint, NetworkConfig, Relayed } from '../model.ts';
 import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
 import { fixedAddressConflict, fixedAddressesOf } from './fixed-addresses.ts';
 import {
@@ -78,7 +78,6 @@ function rangeConflict(state: ClusterState, range: string): string | undefined {
 
 export const configure = defineCommand({
   name: 'network.configure',
-  since: 8,
   schema: Closed({ values: NetworkConfig, overwrite: Type.Boolean(), isAutomatic: Type.Optional(Type.Literal(true)) }),
   apply: (change, { values, overwrite, isAutomatic }) => {
     const { state } = change;
@@ -109,7 +108,6 @@ export const configure = defineCommand({
 /** A machine announces its endpoint. The first time, it is given a subnet. */
 export const registerMachine = defineCommand({
   name: 'network.register',
-  since: 8,
   schema: Endpoint,
   apply: (change, endpoint) => {
     const { state, by } = change;
@@ -125,7 +123,6 @@ export const registerMachine = defineCommand({
 
 export const publishRelayed = defineCommand({
   name: 'network.relayed',
-  since: DOCKER_NETWORKS_VERSION,
   schema: Relayed,
   apply: (change, { endpoints }) => {
     if (!change.state.peers.has(change.by)) return refused('stale', 'the machine is not a member');
@@ -151,7 +148,6 @@ export const hasNetwork = (state: ClusterState, name: string): boolean =>
 
 export const createNetwork = defineCommand({
   name: 'network.create',
-  since: 8,
   schema: Closed({ name: NetworkName, labels: Labels }),
   apply: (change, { name, labels }) => {
     if (BUILT_IN_NETWORKS.includes(name) || networks.get(change.state, name))
@@ -166,7 +162,6 @@ export const createNetwork = defineCommand({
 
 export const removeNetwork = defineCommand({
   name: 'network.remove',
-  since: 8,
   schema: Closed({ name: NetworkName }),
   apply: (change, { name }) => {
     if (BUILT_IN_NETWORKS.includes(name)) return refused('refused', `${name} is built in and cannot be removed`);

@@ -2,14 +2,7 @@ import { defineRecord } from '#core/state/descriptors.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, Labels, Whole } from '#model/record-schemas.ts';
-import {
-  type CompleteConfig,
-  DEFAULT_DOMAIN,
-  DOCKER_NETWORKS_VERSION,
-  Machine,
-  NetworkConfig,
-  Relayed,
-} from '../model.ts';
+import { type CompleteConfig, DEFAULT_DOMAIN, Machine, NetworkConfig, Relayed } from '../model.ts';
 import { gatewayOf, subnetAt, vipAt } from './addresses.ts';
 
 export const CONFIG_ID = 'cluster';
@@ -17,19 +10,18 @@ export const CONFIG_ID = 'cluster';
 export const AUTOMATIC_ID = 'automatic';
 /** Holds the transport once it was set with `network.configure`. Since records version 15. */
 export const CHOSEN_ID = 'chosen';
-export const configs = defineRecord({ prefix: 'network-config', schema: NetworkConfig, since: 8 });
+export const configs = defineRecord({ prefix: 'network-config', schema: NetworkConfig });
 /** By node id. */
-export const machines = defineRecord({ prefix: 'network-machine', schema: Machine, since: 8 });
+export const machines = defineRecord({ prefix: 'network-machine', schema: Machine });
 /** By node id. */
-export const relayed = defineRecord({ prefix: 'network-relayed', schema: Relayed, since: DOCKER_NETWORKS_VERSION });
+export const relayed = defineRecord({ prefix: 'network-relayed', schema: Relayed });
 /** By task id. */
-export const vips = defineRecord({ prefix: 'network-vip', schema: Closed({ index: Whole() }), since: 8 });
+export const vips = defineRecord({ prefix: 'network-vip', schema: Closed({ index: Whole() }) });
 /** Networks made by `network create`, by name. Others exist for as long as a task names them. */
 export const networks = defineRecord({
   prefix: 'network',
   schema: Closed({ labels: Labels }),
-  since: 8,
-  exported: true,
+  exportedSince: 8,
 });
 
 export const configOf = (state: ClusterState): NetworkConfig => configs.get(state, CONFIG_ID) ?? {};

@@ -55,13 +55,12 @@ const Origin = Closed({
 export type Origin = Static<typeof Origin>;
 
 /** By node id. That of a removed machine stays while an origin names it. */
-export const machineSites = defineRecord({ prefix: 'site-machine', schema: MachineSite, since: SITES_VERSION });
+export const machineSites = defineRecord({ prefix: 'site-machine', schema: MachineSite });
 /** By `stack:NAME`, `task:NAME` or `git:REPOSITORY`. */
 export const origins = defineRecord({
   prefix: 'site-origin',
   schema: Origin,
-  since: SITES_VERSION,
-  exported: true,
+  exportedSince: SITES_VERSION,
   restorable: true,
 });
 

@@ -11,7 +11,7 @@ export const WITHHELD_VERSION = 11;
  * By floating address, domain name or `isolationId`: the cluster that a restore left it to. That cluster's own id marks the restore
  * itself.
  */
-export const withheld = defineRecord({ prefix: 'withheld', schema: Str(128), since: WITHHELD_VERSION });
+export const withheld = defineRecord({ prefix: 'withheld', schema: Str(128) });
 
 export const isWithheld = (state: ClusterState, id: string | undefined): boolean =>
   id !== undefined && withheld.get(state, id) !== undefined;
@@ -33,7 +33,6 @@ export const WithheldChange = Closed({ clusterId: Str(128), add: Ids, remove: Id
 
 export const changeWithheld = defineCommand({
   name: 'network.withhold',
-  since: WITHHELD_VERSION,
   schema: WithheldChange,
   apply: (change, { clusterId, add, remove }) => {
     for (const id of add) withheld.put(change, id, clusterId);

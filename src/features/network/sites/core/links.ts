@@ -4,7 +4,6 @@ import { OK, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed } from '#model/record-schemas.ts';
-import { SITES_VERSION } from '#model/task-sites.ts';
 import { TimeZoneFiles } from '#model/time-zone.ts';
 import {
   Firewall,
@@ -79,7 +78,6 @@ export const sortedEntries = <T>(table: ReadonlyMap<string, T>): [string, T][] =
 /** A machine reports the LANs that it is on, and its firewall. */
 export const reportSite = defineCommand({
   name: 'site.report',
-  since: SITES_VERSION,
   schema: Report,
   affectsPlacement: true,
   apply: (change, { links: reported, firewall, timeZone }) => {
