@@ -7,7 +7,7 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK } from '#core/state/results.ts';
 import type { ClusterState, Operation } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { StackName, stackTasks } from '#features/applications/compose/model.ts';
 import { EARLY_CLIENTS_VERSION, whyClientsMayHaveWritten } from './core/early-clients.ts';
@@ -53,7 +53,7 @@ const underWay = (state: ClusterState) =>
   );
 
 const outcomeOfCancel = (state: ClusterState, stack: string): 'adopted' | 'failed' =>
-  clusterSupports(state, EARLY_CLIENTS_VERSION) && whyClientsMayHaveWritten(state, stack) ? 'adopted' : 'failed';
+  logHasReached(state, EARLY_CLIENTS_VERSION) && whyClientsMayHaveWritten(state, stack) ? 'adopted' : 'failed';
 
 const operations = (state: ClusterState): Operation[] =>
   underWay(state).map(([stack, { phase, attempt, node }]) => ({

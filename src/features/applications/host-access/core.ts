@@ -18,7 +18,7 @@ import { hostPins, pinPaths, recordPin } from '#core/state/host-pins.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { Change } from '#core/state/types.ts';
 import { Closed } from '#model/closed.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -66,7 +66,7 @@ export const changeGrants = defineCommand({
     for (const entry of entries)
       if (action === 'remove') grants.delete(entry);
       else grants.set(entry, { entry, isLocal: grants.get(entry)?.isLocal || (isLocal && node !== null) });
-    const limit = clusterSupports(change.state, OWN_GRANTS_VERSION)
+    const limit = logHasReached(change.state, OWN_GRANTS_VERSION)
       ? HOST_ACCESS_LIMITS.grantsPerRecord
       : MAX_GRANTS_BEFORE_15;
     if (grants.size > limit)

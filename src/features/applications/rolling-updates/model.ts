@@ -9,7 +9,7 @@ import { TaskSpec } from '#model/task-spec.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { replacesShare, withoutRememberedShares } from '#model/shares.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 
 export const REVISIONS_KEPT = 10;
 export const MAX_MESSAGE = 1024;
@@ -97,5 +97,5 @@ export const sameReplicas = (before: TaskSpec, after: TaskSpec): boolean =>
 /** `sameReplicas` as the cluster applies it: until every peer is upgraded, a new restart policy or dependency replaces the replicas. */
 export const keepsReplicas = (state: ClusterState, before: TaskSpec, after: TaskSpec): boolean =>
   sameReplicas(before, after) &&
-  (clusterSupports(state, DOCKER_RESTARTS_VERSION) ||
+  (logHasReached(state, DOCKER_RESTARTS_VERSION) ||
     (sameValue(before.restart, after.restart) && sameValue(before.dependsOn, after.dependsOn)));

@@ -5,7 +5,7 @@ import type { Change } from '#core/state/types.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { openTrash } from '#core/state/trash.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { referencesOf, SECRET_KINDS, type SecretKind, SecretName } from '#model/task-secrets.ts';
 import { registrySecret, SECRET_LIMITS, SECRET_TABLES, SecretRecord, usersOf, otherUsersOf } from './model.ts';
@@ -53,7 +53,7 @@ export const removeSecret = defineCommand({
     if (users.length > 0)
       return refused('refused', `it is used by ${users.slice(0, 10).join(', ')}; update or remove those tasks first`);
     const others = [...(otherUsersOf(change.state, kind).get(name) ?? [])].sort();
-    if (others.length > 0 && clusterSupports(change.state, OTHER_USERS_VERSION))
+    if (others.length > 0 && logHasReached(change.state, OTHER_USERS_VERSION))
       return refused('refused', `it is used by ${others.slice(0, 10).join(', ')}; change or remove that use first`);
     if (trash) openTrash(change, { kind, name }, []);
     SECRET_TABLES[kind].delete(change, name);

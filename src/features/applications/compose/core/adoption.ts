@@ -11,7 +11,7 @@ import type { NodeId } from '#model/ids.ts';
 import { Closed, NodeIdSchema, Str } from '#model/record-schemas.ts';
 import { isReproducible, ownMounts } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
 import { stackTasks } from '../model.ts';
 import { volumesOnlySpec } from './volume-holds.ts';
@@ -91,7 +91,7 @@ export function completedUnderDocker(
   specs: readonly TaskSpec[],
   keepStopped: readonly string[] = [],
 ): string[] {
-  if (!clusterSupports(state, DOCKER_RESTARTS_VERSION)) return [];
+  if (!logHasReached(state, DOCKER_RESTARTS_VERSION)) return [];
   const needed = specs.flatMap(({ name, dependsOn = [] }) => (keepStopped.includes(name) ? [] : dependsOn));
   return keepStopped.filter((name) => needed.some(({ task }) => task === name));
 }

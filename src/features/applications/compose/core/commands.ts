@@ -7,7 +7,7 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { encodeCbor } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { Command, CommandMeta } from '#model/commands.ts';
 import { wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -122,7 +122,7 @@ export const deployStack = defineCommand({
     if (transfer !== undefined) applyTransfer(change, transfer);
     if (adoption !== undefined) applyAdoption(change, name, adoption, plan.specs);
     const enforces = enforcesNetworks(change.state, name);
-    const keepFiles = !body.recreate && clusterSupports(change.state, 9);
+    const keepFiles = !body.recreate && logHasReached(change.state, 9);
     const completed = adoption === undefined ? [] : completedUnderDocker(change.state, plan.specs, keepStopped);
     for (const step of plan.steps) {
       const hasCompleted = completed.includes(step.spec.name);
@@ -169,7 +169,7 @@ function markStopped(change: Change, name: string): void {
   const slots = task.slots.map((slot) => {
     if (slot.state.kind === 'pending') return { ...slot, state: { ...slot.state, reason: 'stopped' } };
     // The holder of an adoption is assigned, and its volume gets no last backup until that ends.
-    return slot.state.kind === 'assigned' && clusterSupports(change.state, 12)
+    return slot.state.kind === 'assigned' && logHasReached(change.state, 12)
       ? { ...slot, state: { kind: 'pending', reason: 'stopped' } as const }
       : slot;
   });
@@ -178,7 +178,7 @@ function markStopped(change: Change, name: string): void {
 
 /** Whether the update by itself neither replaces running replicas nor starts ended ones. */
 const isAmendment = (state: ClusterState, task: TaskRecord, spec: TaskSpec): boolean =>
-  clusterSupports(state, DOCKER_RESTARTS_VERSION) &&
+  logHasReached(state, DOCKER_RESTARTS_VERSION) &&
   task.spec.replicas === spec.replicas &&
   keepsReplicas(state, task.spec, spec);
 

@@ -14,7 +14,7 @@ import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { featureRefusal } from '#core/state/descriptors.ts';
 import { whyFoldersStay } from '#core/state/groups.ts';
 import { logIndex, nodeId, taskId, wallMs } from '#model/ids.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { keepsReplicas, sameReplicas } from '#features/applications/rolling-updates/model.ts';
 
@@ -49,7 +49,7 @@ export function planDeployment(
   const refusal = checkNames(state, deployment) ?? checkLimits(state, deployment);
   if (refusal !== undefined) return refusal;
   const direct = deployment.specs.map((spec) => planService(state, spec, deployment));
-  const isAsDocker = clusterSupports(state, DOCKER_RESTARTS_VERSION);
+  const isAsDocker = logHasReached(state, DOCKER_RESTARTS_VERSION);
   const isReplaced = ({ action, changed, task, spec }: PlanStep): boolean =>
     action !== 'unchanged' &&
     !(isAsDocker && task && keepsContainer(state, { action, task, spec }, deployment)) &&
@@ -160,7 +160,7 @@ function planService(
   if (changed.length > 0) return { action: 'update', task, spec, changed };
   if (keepStopped?.includes(spec.name)) return { action: 'unchanged', task, spec, changed };
   const runsOnlyWhenChanged =
-    !clusterSupports(state, DOCKER_RESTARTS_VERSION) &&
+    !logHasReached(state, DOCKER_RESTARTS_VERSION) &&
     specs.some(({ dependsOn }) => dependsOn?.some((one) => one.task === spec.name && one.condition === 'completed'));
   const hasExited = !runsOnlyWhenChanged && hasFinished(task);
   const isStoppedFirst =

@@ -17,7 +17,7 @@ import { OK, refused } from '#core/state/results.ts';
 import { awaitFirstBackups, openTrash, TRASH_VERSION } from '#core/state/trash.ts';
 import type { ApplyHook, Change, ClusterState } from '#core/state/types.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { LIMITS } from '#model/limits.ts';
 import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -48,7 +48,7 @@ export type RemoveBody = Static<typeof RemoveBody>;
 export function dataOwnersAfter({ state }: Change, stack: string, removed: readonly TaskRecord[]): string[] {
   // With `history: offsite`, a task leaves a replicated volume and no backup.
   const hasVolume = (name: string): boolean =>
-    clusterSupports(state, IN_PLACE_VERSION) && activeVolume(state, dataSetOf(name, 0)) !== undefined;
+    logHasReached(state, IN_PLACE_VERSION) && activeVolume(state, dataSetOf(name, 0)) !== undefined;
   const hasData = (name: string): boolean =>
     !state.taskNames.has(name) && (dataSetsOf(state, name).length > 0 || hasVolume(name));
   const earlier = stacks.get(state, stack)?.dataOwners.filter(hasData) ?? [];
@@ -87,7 +87,7 @@ export const removeStack = defineCommand({
     for (const one of trash?.sets ?? []) deleteSet(change, one);
     const dataOwners = dataOwnersAfter(change, name, tasks);
     if (data) for (const set of dataOwners.flatMap((owner) => dataSetsOf(state, owner))) deleteDataSet(change, set);
-    if (data && clusterSupports(state, IN_PLACE_VERSION))
+    if (data && logHasReached(state, IN_PLACE_VERSION))
       for (const owner of dataOwners) discardVolumesOf(change, owner);
     if (data || record === undefined || dataOwners.length === 0) stacks.delete(change, name);
     else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });

@@ -4,7 +4,7 @@ import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import { addStackEvent, deleteStackEvents, type EventDraft, eventsOf } from '#core/state/stack-events.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { ImagePins } from '#model/image-pin.ts';
 import { Bytes, Closed, Str, Whole } from '#model/record-schemas.ts';
 import {
@@ -106,7 +106,7 @@ export function closeRevision(change: Change, name: string): void {
   const [last] = revisionsOf(change.state, name);
   if (last?.files === undefined) return;
   // Removing some services closes the revision too, and an update may have changed the others since.
-  if (last.pins !== undefined && !clusterSupports(change.state, RENEWED_PINS_VERSION)) return;
+  if (last.pins !== undefined && !logHasReached(change.state, RENEWED_PINS_VERSION)) return;
   const present = stackTasks(change.state, name).flatMap(({ spec: { name: task, image: tag, imagePins, oneOff } }) =>
     imagePins && !oneOff ? { task, tag, pins: imagePins } : [],
   );

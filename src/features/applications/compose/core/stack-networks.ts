@@ -1,5 +1,5 @@
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { hasNetwork, machines } from '#features/network/service-network/core.ts';
 import { FIXED_ADDRESSES_VERSION } from '#features/network/service-network/model.ts';
 import { type StackNetwork, stacks, stackTasks } from '../model.ts';
@@ -7,7 +7,7 @@ import { type StackNetwork, stacks, stackTasks } from '../model.ts';
 // Earlier releases ignored `ipv4_address`, `internal` and macvlan, and a stack that they deployed may depend on that.
 
 function clusterObstacle(state: ClusterState): StackNetwork['obstacle'] {
-  if (!clusterSupports(state, FIXED_ADDRESSES_VERSION)) return 'earlier-release';
+  if (!logHasReached(state, FIXED_ADDRESSES_VERSION)) return 'earlier-release';
   return machines.all(state).size === 0 ? 'no-service-network' : undefined;
 }
 

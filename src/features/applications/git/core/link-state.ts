@@ -1,7 +1,7 @@
 import { addEvent } from '#core/state/change.ts';
 import { digestOf } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { describeCommit } from '#features/applications/stack-updates/core.ts';
 import { activeUpdates, RETRIES_VERSION } from '#features/applications/stack-updates/model.ts';
@@ -113,7 +113,7 @@ export function saveLink(change: Change, stack: string, link: Link): void {
   const hasMoved = link.state !== before?.state || !isSameInput;
   const next = isSameInput && ['pending', 'waiting', 'deploying'].includes(link.state) ? link : withoutRetry(link);
   links.put(change, stack, { ...next, stamp: change.index, ...(hasMoved && { changedAt: change.at }) });
-  if (hasMoved && ['deployed', 'failed'].includes(link.state) && clusterSupports(change.state, RETRIES_VERSION))
+  if (hasMoved && ['deployed', 'failed'].includes(link.state) && logHasReached(change.state, RETRIES_VERSION))
     wakeWaiting(change);
   if (link.isMissing && !before?.isMissing)
     addEvent(change, 'git.missing', stack, `stack ${stack} is no longer in the repository ${link.repository}`);

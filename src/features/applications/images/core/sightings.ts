@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { defineRecord } from '#core/state/descriptors.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { ImageVersion } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { Closed, Whole } from '#model/record-schemas.ts';
@@ -33,7 +33,7 @@ export function firstSeenAt(
 /** Records what the tag names. The version that it named before is forgotten, so it counts as new if the tag returns to it. */
 export function noteSighting(change: Change, reference: string, fingerprints: readonly string[]): void {
   const { state, at } = change;
-  if (!clusterSupports(state, SIGHTINGS_SINCE) || fingerprints.length === 0) return;
+  if (!logHasReached(state, SIGHTINGS_SINCE) || fingerprints.length === 0) return;
   if (firstSeenAt(state, reference, fingerprints) !== undefined) return;
   const seen = imageSightings.get(state, reference) ?? [];
   // A pull and a check may see different platforms of one version.

@@ -7,7 +7,7 @@ import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { Change, Claim, ClusterState } from '#core/state/types.ts';
 import { lastingBranches } from '#core/state/undo-points.ts';
 import { backupOf, dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { type ImagePin, replacesImage } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -89,7 +89,7 @@ export const advanceRollout = defineCommand({
       } else {
         const status = task.update?.status === 'rolling-back' ? 'rolled-back' : 'completed';
         const hasRecovered =
-          task.update?.status === 'paused' && clusterSupports(change.state, NO_DATA_ROLLBACK_VERSION);
+          task.update?.status === 'paused' && logHasReached(change.state, NO_DATA_ROLLBACK_VERSION);
         const done = finish(change, task, status, hasRecovered ? '' : (task.update?.message ?? ''));
         record(change, done, `rollout.${status}`, `revision ${revision} is rolled out`);
       }

@@ -4,7 +4,7 @@ import { sameValue } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { lastingBranches } from '#core/state/undo-points.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { SAFE_ROLLBACK_VERSION } from '#model/first-check.ts';
 import { writtenHostPaths } from '#model/host-access.ts';
 import { replacesImage } from '#model/image-pin.ts';
@@ -80,7 +80,7 @@ export const changesProgram = (old: TaskSpec, { spec }: TaskRecord): boolean =>
 /** Whether the new version, once it runs, may leave data of its own that the revision to return to cannot use. */
 export function putsDataAtRisk(state: ClusterState, task: TaskRecord, { fallback }: Rollout): boolean {
   const old = specOf(state, task, fallback);
-  if (old === undefined || !clusterSupports(state, SAFE_ROLLBACK_VERSION)) return false;
+  if (old === undefined || !logHasReached(state, SAFE_ROLLBACK_VERSION)) return false;
   return writtenPaths(task, old).length > 0 && changesProgram(old, task);
 }
 

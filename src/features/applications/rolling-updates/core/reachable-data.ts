@@ -1,6 +1,6 @@
 import { isTunnel, othersOn, programName } from '#core/state/exposure.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { networkMode, networksOf } from '#model/task-network.ts';
 import { NO_DATA_ROLLBACK_VERSION } from '../model.ts';
@@ -64,7 +64,7 @@ function mayServeDatabase(task: TaskRecord): boolean {
 /** Whether a label says that the task changes data outside its stack, or it is given a database that no task in its reach can be. */
 export function usesExternalData(state: ClusterState, task: TaskRecord): boolean {
   if (externalDataLabel(task) === 'true') return true;
-  if (!clusterSupports(state, NO_DATA_ROLLBACK_VERSION) || !mayUseOthersData(task)) return false;
+  if (!logHasReached(state, NO_DATA_ROLLBACK_VERSION) || !mayUseOthersData(task)) return false;
   return hasDatabaseAddress(task) && !tasksInReach(state, task).some(mayServeDatabase);
 }
 

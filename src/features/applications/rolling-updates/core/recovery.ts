@@ -2,7 +2,7 @@ import { groupOwner } from '#core/state/groups.ts';
 import { eventsOf, pointId } from '#core/state/stack-events.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { backupOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { shortLines, shortList } from '#model/short-list.ts';
 import { NO_DATA_ROLLBACK_VERSION, type Rollout } from '../model.ts';
@@ -26,7 +26,7 @@ export function mayChangeData(state: ClusterState, task: TaskRecord, { fallback 
 /** A slot counts from the entry that lets it run the new version, whatever its machine reports. */
 export function mayHaveChangedData(state: ClusterState, task: TaskRecord, rollout: Rollout): boolean {
   if (rollout.isSuccessor) return true;
-  if (!clusterSupports(state, NO_DATA_ROLLBACK_VERSION)) return exposedSlots(state, task, rollout).length > 0;
+  if (!logHasReached(state, NO_DATA_ROLLBACK_VERSION)) return exposedSlots(state, task, rollout).length > 0;
   return releasedSlots(task).length > 0 && mayChangeData(state, task, rollout);
 }
 
@@ -37,7 +37,7 @@ export function planRecovery(
   rollout: Rollout,
   unstarted: readonly number[] | undefined,
 ): Recovery {
-  if (!clusterSupports(state, NO_DATA_ROLLBACK_VERSION)) return planEarlierRecovery(state, task, rollout, unstarted);
+  if (!logHasReached(state, NO_DATA_ROLLBACK_VERSION)) return planEarlierRecovery(state, task, rollout, unstarted);
   if (!mayHaveChangedData(state, task, rollout)) return { action: 'rollback', restore: [] };
   return { action: 'pause', advice: advise(state, task, rollout) };
 }

@@ -7,7 +7,7 @@ import { type Refusal, refused } from '#core/state/results.ts';
 import { STACK_EVENT_LIMITS } from '#core/state/stack-events.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { currentPins, ImagePins } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -147,7 +147,7 @@ export function applyVersions(change: Change, stack: string, update: Update, ste
   // Any service may have needed a removed one, so all of them have to prove that they still work.
   const changed = removed.length > 0 ? names : changedTasks(next).map(({ task }) => task);
   const { delayed, offline } = isRolling ? { delayed: [], offline: [] } : heldBack(state, running, changed);
-  const isGuarded = !isRolling && clusterSupports(state, OPERATIONS_VERSION);
+  const isGuarded = !isRolling && logHasReached(state, OPERATIONS_VERSION);
   const changers = changedTasks(next).map(({ task }) => task);
   const elsewhere = isGuarded ? dataElsewhere(state, tasksNamed(state, changers)) : undefined;
   const applied = {

@@ -7,7 +7,7 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ApplyHook, Change, Claim } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { CONTAINER_FILES_VERSION } from '#model/own-files.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
@@ -294,7 +294,7 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
       return revert(change, stack, update);
     case 'restart': {
       const taskId = taskNamed(change.state, step.task)?.id;
-      const kept = clusterSupports(change.state, CONTAINER_FILES_VERSION) && { keepFiles: true as const };
+      const kept = logHasReached(change.state, CONTAINER_FILES_VERSION) && { keepFiles: true as const };
       return taskId
         ? taskDesire(change, { type: 'task.desire', by, at, taskId, desired: 'running', restart: true, ...kept })
         : OK;
@@ -340,7 +340,7 @@ export const advanceUpdate = defineCommand({
   },
   apply: (change, { stack, step, ...target }) => {
     // The tag has moved even if the update was cancelled during the pull.
-    if (step.action === 'pulled' && clusterSupports(change.state, TRIALS_VERSION)) return recordPulled(change, step);
+    if (step.action === 'pulled' && logHasReached(change.state, TRIALS_VERSION)) return recordPulled(change, step);
     const update = activeUpdates.get(change.state, stack);
     return update && isAt(update, target)
       ? advance(change, stack, update, step)
@@ -358,7 +358,7 @@ export const updateHook: ApplyHook = {
   // A new task would start on half-converted data. Below version 12, this check also refuses deployments of other versions.
   checkTask: (state, _id, spec) => {
     if (!isClosedToClients(state, spec)) return reservedPortRefusal(state, spec);
-    const end = clusterSupports(state, OPERATIONS_VERSION)
+    const end = logHasReached(state, OPERATIONS_VERSION)
       ? `operation cancel update:${spec.stack}`
       : `compose -p ${spec.stack} stop`;
     return refused('refused', `stack ${spec.stack} is being updated; wait for that, or end it with task-org ${end}`);

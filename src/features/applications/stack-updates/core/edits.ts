@@ -5,7 +5,7 @@ import { membersOf } from '#core/state/groups.ts';
 import { type Refusal, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ImagePin } from '#model/image-pin.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
 import { referencesOf } from '#model/task-secrets.ts';
@@ -110,7 +110,7 @@ function deploymentOf(
   const unchanged = present.filter(({ spec }) => !specs.some(({ name }) => name === spec.name));
   const keepsContainers = (task: TaskRecord): boolean =>
     unchanged.includes(task) ||
-    (clusterSupports(state, DOCKER_RESTARTS_VERSION) && specs.some((spec) => keepsReplicas(state, task.spec, spec)));
+    (logHasReached(state, DOCKER_RESTARTS_VERSION) && specs.some((spec) => keepsReplicas(state, task.spec, spec)));
   const keepStopped = present.filter((task) => task.desired === 'stopped' || (keepsContainers(task) && hasEnded(task)));
   return {
     ...{ ...head, name: stack, id: `update.${index}`, parts: 0, recreate: false },
@@ -164,7 +164,7 @@ export function whyNotUndoable(state: ClusterState, stack: string, edit: Edit): 
 
 /** A port that an edit gives up stays reserved until its update ends, because a rollback needs the port again. */
 export function reservedPortRefusal(state: ClusterState, spec: TaskSpec): Refusal | undefined {
-  if (!clusterSupports(state, RETRIES_VERSION)) return undefined;
+  if (!logHasReached(state, RETRIES_VERSION)) return undefined;
   for (const stack of [...activeUpdates.all(state).keys()].sort()) {
     if (stack === spec.stack || activeUpdates.get(state, stack)?.applied === undefined) continue;
     const reserved = specsIn(earlierSpecs, state, stack).flatMap(({ ports }) => ports);

@@ -3,7 +3,7 @@ import { dataLocation } from '#core/state/data-location.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
@@ -18,7 +18,7 @@ const mayBorrow = (spec: TaskSpec): boolean =>
   spec.group === undefined && spec.mode !== 'global' && ownDataVolumes(spec).length === 0;
 
 export const needsPolicy = (state: ClusterState, task: TaskRecord): boolean =>
-  clusterSupports(state, OPERATIONS_VERSION) && mayBorrow(task.spec) && dataLocation(state, task).leftBehind.length > 0;
+  logHasReached(state, OPERATIONS_VERSION) && mayBorrow(task.spec) && dataLocation(state, task).leftBehind.length > 0;
 
 /** For a spec that takes the place of one with a lent policy. */
 export const withLentPolicy = (spec: TaskSpec, lent: readonly string[] = []): TaskSpec =>

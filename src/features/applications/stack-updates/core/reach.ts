@@ -1,6 +1,6 @@
 import { isTunnel } from '#core/state/exposure.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { networkMode } from '#model/task-network.ts';
@@ -31,7 +31,7 @@ function withDependencies(tasks: readonly TaskRecord[], roots: readonly TaskReco
  * is `delayed` until clients are admitted. Any other task may be an undeclared dependency, so it starts `offline`.
  */
 export function heldBack(state: ClusterState, tasks: readonly TaskRecord[], changed: readonly string[]) {
-  const early = tasks.filter((task) => !(clusterSupports(state, OPERATIONS_VERSION) && isTunnel(task)));
+  const early = tasks.filter((task) => !(logHasReached(state, OPERATIONS_VERSION) && isTunnel(task)));
   const updated = early.filter(({ spec }) => changed.includes(spec.name));
   const needed = withDependencies(tasks, updated);
   const started = withDependencies(tasks, [...updated, ...early.filter(({ spec }) => spec.dependsOn === undefined)]);
@@ -52,7 +52,7 @@ export function dataElsewhere(state: ClusterState, tasks: readonly TaskRecord[])
 
 /** Names the data that an update without a stop may change, such as a database that it reaches through its machine's network. */
 export function whichDataIsReached(state: ClusterState, tasks: readonly TaskRecord[]): string | undefined {
-  if (!clusterSupports(state, NO_DATA_ROLLBACK_VERSION)) return undefined;
+  if (!logHasReached(state, NO_DATA_ROLLBACK_VERSION)) return undefined;
   const holders = tasks.map((task) => reachableData(state, task)).find((found) => found !== undefined);
   return holders && describeData(holders);
 }

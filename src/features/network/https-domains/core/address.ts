@@ -6,7 +6,7 @@ import { peerName } from '#core/state/peer-name.ts';
 import { refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { monoMs } from '#model/ids.ts';
 import { Closed, NodeIdSchema } from '#model/record-schemas.ts';
 import { ADDRESS_TASK, CLUSTER_ADDRESS_VERSION } from '../model.ts';
@@ -33,7 +33,7 @@ export const moveAddress = defineCommand({
     if (holder === undefined) return refused('stale', 'no machine holds the address');
     const result = slotMove(change, { type: 'slot.move', by, at, taskId: holder.taskId, slot: 0, to });
     const name = peerName(state, holder.node);
-    const message = clusterSupports(state, CLUSTER_ADDRESS_VERSION)
+    const message = logHasReached(state, CLUSTER_ADDRESS_VERSION)
       ? `the cluster's address leaves ${name}, whose proxy or service network is not healthy`
       : `the address of the domains leaves ${name}, whose proxy is not healthy`;
     if (result.ok && holder.move === undefined) addEvent(change, 'domain.address-moved', ADDRESS_TASK, message);

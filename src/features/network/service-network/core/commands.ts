@@ -5,7 +5,7 @@ import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, Labels } from '#model/record-schemas.ts';
 import { DEFAULT_NETWORK, isOnEveryMachine, networkIssues, networkMode, networksOf } from '#model/task-network.ts';
@@ -92,7 +92,7 @@ export const configure = defineCommand({
     configs.put(change, CONFIG_ID, after);
     if (isAutomatic && range !== undefined) configs.put(change, AUTOMATIC_ID, { range });
     else if (!isAutomatic && overwrite && values.range !== undefined) configs.delete(change, AUTOMATIC_ID);
-    if (overwrite && values.transport !== undefined && clusterSupports(state, ENCRYPTION_VERSION))
+    if (overwrite && values.transport !== undefined && logHasReached(state, ENCRYPTION_VERSION))
       configs.put(change, CHOSEN_ID, { transport: values.transport });
     if (range !== undefined) {
       const tasks = [...state.tasks.keys()].sort();
