@@ -5,6 +5,7 @@ import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import { readCacheFile, writeCacheFile } from '#storage/snapshots/scan-cache.ts';
 import * as systemCalls from '#storage/snapshots/system-calls.ts';
 import type { ChunkId } from '#model/backups.ts';
+import { unmountDevice } from '#test/fixtures/loop-mounts.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { describeTree, never, treesForTest } from '#test/fixtures/trees.ts';
 
@@ -58,7 +59,7 @@ it.skipIf(lacks('root', 'program:mke2fs')).each(['captured', 'restored', 'captur
     onTestFinished(() => void execFileSync('losetup', ['--detach', device]));
     const mounted = async <T>(work: () => Promise<T>): Promise<T> => {
       execFileSync('mount', [device, mount]);
-      return await work().finally(() => execFileSync('umount', [mount]));
+      return await work().finally(() => unmountDevice(device, mount));
     };
     const root = await mounted(async () => {
       const source = how === 'restored' ? join(dir, 'source') : volume;
