@@ -61,7 +61,7 @@ const entries = {
   'folder-tools': 'src/features/data/live-folders/fuse/tools-main.ts',
   'folder-server': 'src/features/data/live-folders/fuse/server-main.ts',
   'folder-sync': 'src/features/data/live-folders/sync/main.ts',
-  'snapshot-server': 'src/features/applications/stack-copies/mount/server-main.ts',
+  'snapshot-server': 'src/features/applications/test-stacks/mount/server-main.ts',
   'volume-server': 'src/features/data/replication/server/main.ts',
   'volume-writeback': 'src/features/data/replication/server/writeback-main.ts',
   'files-worker': 'src/storage/paths/worker.ts',

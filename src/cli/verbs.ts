@@ -190,7 +190,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     [
       'try',
       'run a stack on a copy of its data, or check its backups',
-      async () => (await import('#features/applications/stack-copies/cli.ts')).tryCommand,
+      async () => (await import('#features/applications/test-stacks/cli.ts')).tryCommand,
     ],
     [
       'verify',

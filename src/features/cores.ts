@@ -32,7 +32,7 @@ import { secretsCore } from './applications/secrets/core.ts';
 import { jobFilesCore } from './compute/job-files/core.ts';
 import { jobsCore } from './compute/jobs/core.ts';
 import { chainsCore } from './compute/chains/core.ts';
-import { stackCopiesCore } from './applications/stack-copies/core.ts';
+import { testStacksCore } from './applications/test-stacks/core.ts';
 import { stackHistoryCore } from './applications/stack-history/core.ts';
 import { stackRenameCore } from './applications/stack-rename/core.ts';
 import { stackUpdatesCore } from './applications/stack-updates/core.ts';
@@ -77,7 +77,7 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   gitCore,
   trashCore,
   deletedHoldersCore,
-  stackCopiesCore,
+  testStacksCore,
   containerFilesCore,
   sitesCore,
   lifecycleHooksCore,

@@ -13,11 +13,11 @@ import { createStackHistoryService } from './applications/stack-history/service.
 import { createStackRenameService } from './applications/stack-rename/service.ts';
 import { createStackUpdateService } from './applications/stack-updates/service.ts';
 import {
-  createCopyDataService,
+  createTestStackDataService,
   createRehearsalService,
-  createStackCopyService,
-  withCopyRoot,
-} from './applications/stack-copies/service.ts';
+  createTestStackService,
+  withTestStackRoot,
+} from './applications/test-stacks/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './compute/strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createContainerFilesService } from './data/container-files/service.ts';
@@ -116,11 +116,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   );
   const replication = createReplicationService(ctx, volumes, backup);
   const offsite = createOffsiteService(ctx, blobs);
-  const copyData = createCopyDataService(ctx, blobs, offsite.reader);
-  const withDataRoot = (replica: DesiredReplica) => withCopyRoot(ctx.dataDir, replication.withActiveRoot(replica));
+  const copyData = createTestStackDataService(ctx, blobs, offsite.reader);
+  const withDataRoot = (replica: DesiredReplica) => withTestStackRoot(ctx.dataDir, replication.withActiveRoot(replica));
   const apiAccess = createApiAccessService(ctx, STACK_LOOKUPS, publishedPageOf(ctx));
   const { linkToApp } = apiAccess;
-  const copies = createStackCopyService(ctx, { blobs, offsite: offsite.reader, machine: copyData, linkToApp });
+  const copies = createTestStackService(ctx, { blobs, offsite: offsite.reader, machine: copyData, linkToApp });
   const projectVolumes = createProjectVolumeService(
     ctx,
     blobs,

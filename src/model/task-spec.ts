@@ -4,7 +4,7 @@ import { ImagePins } from './image-pin.ts';
 import { LIMITS } from './limits.ts';
 import { RetentionTiers } from './retention.ts';
 import { STACK_SPEC_FIELDS } from './task-stack.ts';
-import { COPY_SPEC_FIELDS } from './task-copy.ts';
+import { TEST_STACK_SPEC_FIELDS } from './test-stacks.ts';
 import { Cpuset } from './cpuset.ts';
 import { ONE_OFF_SPEC_FIELDS } from './task-one-off.ts';
 import { AbsolutePath, CONTAINER_SPEC_FIELDS } from './task-container.ts';
@@ -243,7 +243,7 @@ export const TaskSpec = Closed({
   job: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
   ...STACK_SPEC_FIELDS,
   ...ONE_OFF_SPEC_FIELDS,
-  ...COPY_SPEC_FIELDS,
+  ...TEST_STACK_SPEC_FIELDS,
   ...CONTAINER_SPEC_FIELDS,
   /** Where the container gets the view of the engine's socket. `false`: it needs the real socket. Since version 9. */
   socketView: Type.Optional(Type.Union([Type.Literal(false), MountPaths])),

@@ -7,7 +7,7 @@ import { benchStrategy } from './strategy.ts';
 import { benchChecks } from './checks.ts';
 import { benchCode } from './code.ts';
 import { benchCommit } from './commit.ts';
-import { benchCopy } from './copy.ts';
+import { benchTestStack } from './test-stack.ts';
 import { benchCore } from './core.ts';
 import { benchDeploy } from './deploy.ts';
 import { benchDetect } from './detect.ts';
@@ -294,7 +294,11 @@ export const BENCHES: ReadonlyMap<
   ],
   [
     'copy',
-    { about: "start time and room of a stack's copy, at two sizes of its photo library", run: benchCopy, trials: 5 },
+    {
+      about: "start time and room of a stack's copy, at two sizes of its photo library",
+      run: benchTestStack,
+      trials: 5,
+    },
   ],
   ['logs', { about: 'CPU cost of log copies at 1,000 lines a second', run: benchLogs, trials: 5 }],
   ['checks', { about: "CPU cost of a peer's checks of its machine", run: benchChecks, trials: 7 }],

@@ -8,7 +8,7 @@ import { CADDY_IMAGE } from '#test/fixtures/caddy-image.ts';
 import { type ImageRecipes, install, loadImages } from '#test/fixtures/example-images.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { startRecorder } from '#test/fixtures/stack-copies.ts';
+import { startRecorder } from '#test/fixtures/test-stacks.ts';
 
 // Three clusters of one machine each on one LAN. The tests build on each other.
 

@@ -1,4 +1,4 @@
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { ResourceOptions } from '#model/task-resources.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 
@@ -6,7 +6,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 
 const NANO = 1e9;
 /** On a busy machine, a container of a stack's copy gets an eighth of what a real one does. */
-const COPY_CPU_SHARES = 128;
+const TEST_STACK_CPU_SHARES = 128;
 /** The engine refuses a lower soft limit. */
 const MIN_RESERVATION_BYTES = 6 * 1024 ** 2;
 
@@ -20,7 +20,7 @@ export function resourceHostConfig(spec: TaskSpec, pins: string | undefined): ob
   return {
     CpusetCpus: pins,
     NanoCpus: pins === undefined && spec.cpus > 0 && !hasOwnQuota ? Math.round(spec.cpus * NANO) : undefined,
-    CpuShares: isCopy(spec) ? COPY_CPU_SHARES : spec.cpuShares,
+    CpuShares: isInTestStack(spec) ? TEST_STACK_CPU_SHARES : spec.cpuShares,
     CpuPeriod: spec.cpuPeriod,
     CpuQuota: spec.cpuQuota,
     CpuRealtimePeriod: spec.cpuRtPeriod,
@@ -45,6 +45,6 @@ function memoryLimits(spec: TaskSpec): object {
   return {
     Memory: memory,
     MemorySwap: spec.memswapLimit ?? (isService ? undefined : memory),
-    MemoryReservation: isService && !isCopy(spec) && reserved >= MIN_RESERVATION_BYTES ? reserved : undefined,
+    MemoryReservation: isService && !isInTestStack(spec) && reserved >= MIN_RESERVATION_BYTES ? reserved : undefined,
   };
 }

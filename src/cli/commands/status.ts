@@ -22,7 +22,7 @@ import { type Listing, print } from '#terminal/output.ts';
 import { cutToWidth } from '#terminal/table.ts';
 import { inSeconds, listStackTimes, type StackTime, stackTimes } from './task/stack-times.ts';
 import type { OperationView } from '#model/operations.ts';
-import type { RunningCopy, StackCheckView } from '#model/copy-views.ts';
+import type { RunningTestStack, StackCheckView } from '#model/test-stack-views.ts';
 import { formatAge, formatDuration } from '#model/human-units.ts';
 
 interface Status {
@@ -33,7 +33,7 @@ interface Status {
   /** One line for each stack whose images are being updated. */
   readonly updates?: readonly string[];
   /** The temporary copies of stacks. Their tasks are counted nowhere else. */
-  readonly copies?: readonly RunningCopy[];
+  readonly copies?: readonly RunningTestStack[];
   /** When each stack that has had a check, or has a schedule, last started from its backups. */
   readonly checks?: readonly StackCheckView[];
   /** Tasks for which a check found a newer image. Absent if there are none. */
@@ -136,7 +136,7 @@ function describeCheck({ stack, passedAt, last }: StackCheckView, now: number): 
 }
 
 /** The checks that need attention come first, and then those whose last pass is oldest. */
-export function copyLines({ checks = [], copies = [] }: Status, now: number): string[] {
+export function testStackLines({ checks = [], copies = [] }: Status, now: number): string[] {
   const rank = ({ last, passedAt = 0 }: StackCheckView): number => (last && last.outcome !== 'passed' ? -1 : passedAt);
   const checked = checks.toSorted((a, b) => rank(a) - rank(b)).map((check) => describeCheck(check, now));
   const running = copies.map(({ name, stack, purpose, node, expiresAt }) => {
@@ -218,7 +218,7 @@ function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void 
     print(
       `          not counted: host paths of ${onHostPaths} ${onHostPaths === 1 ? 'task' : 'tasks'} with backup: off`,
     );
-  for (const line of copyLines(status, Date.now())) print(cutToWidth(escapeLine(line), width));
+  for (const line of testStackLines(status, Date.now())) print(cutToWidth(escapeLine(line), width));
   print('');
   const shown = problemsShown(problems);
   for (const { kind, title, problem, next, effect, severity } of shown) {

@@ -19,7 +19,7 @@ import type { NodeId } from '#model/ids.ts';
 import { needsShare, shareProblem } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { allowedOn } from '../scheduling/host-filters.ts';
 import type { Candidate, PlacementRequest } from '../scheduling/types.ts';
 import { hostAccessOf } from '../state/host-grants.ts';
@@ -74,7 +74,7 @@ export function withHostPaths(
   return requests.map((plain) => {
     if (plain.spec.binds === undefined) return plain;
     // A temporary copy has its machine already, and gets whatever that has at these paths.
-    if (isCopy(plain.spec)) return { ...plain, pathProblems: new Map() };
+    if (isInTestStack(plain.spec)) return { ...plain, pathProblems: new Map() };
     const machines = pathReports(view, isAlive, granteeOf(plain.spec));
     const users = usersOf(plain.spec);
     const request = users === undefined || plain.pin !== undefined ? plain : withUsers(state, plain, users);

@@ -1,7 +1,7 @@
 import type { NodeId } from '#model/ids.ts';
 import { isAffected } from '#model/machine-faults.ts';
 import type { TieBreakerFact } from '#model/tie-breaker.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { isPaired, mayClaim } from '../consensus/take-over.ts';
 import { VOTER_GROW_MS, type VoterCandidate } from '../consensus/voters.ts';
 import type { MasterContext } from './types.ts';
@@ -62,8 +62,9 @@ export function claimDelayMs(state: ClusterState, self: NodeId, partner: NodeId)
   if (inSyncOn(self) < inSyncOn(partner)) return CLAIM_DELAY_MS.volumes;
   if (inSyncOn(self) > inSyncOn(partner)) return 0;
   const slotsOn = (node: NodeId): number =>
-    [...(state.assignments.get(node)?.values() ?? [])].filter(({ taskId }) => !isCopy(state.tasks.get(taskId)?.spec))
-      .length;
+    [...(state.assignments.get(node)?.values() ?? [])].filter(
+      ({ taskId }) => !isInTestStack(state.tasks.get(taskId)?.spec),
+    ).length;
   return slotsOn(self) < slotsOn(partner) ? CLAIM_DELAY_MS.tasks : 0;
 }
 

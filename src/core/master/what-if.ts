@@ -4,7 +4,7 @@ import { whyItWaits } from '#model/machine-ties.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { describeHost, hostsOf } from '#model/task-mounts.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import {
   type DataDistance,
   DETECTION_MS,
@@ -267,7 +267,8 @@ export function runningOn(state: ClusterState, node: NodeId): TaskSlot[] {
   for (const { taskId, slot } of state.assignments.get(node)?.values() ?? []) {
     const task = state.tasks.get(taskId);
     const record = task?.slots[slot];
-    if (task?.desired === 'running' && !isCopy(task.spec) && record !== undefined) found.push({ task, slot: record });
+    if (task?.desired === 'running' && !isInTestStack(task.spec) && record !== undefined)
+      found.push({ task, slot: record });
   }
   return found.sort((a, b) => a.task.acceptedIndex - b.task.acceptedIndex || a.slot.slot - b.slot.slot);
 }

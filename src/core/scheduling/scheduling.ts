@@ -23,7 +23,7 @@ import { reserved } from '#model/reservations.ts';
 import { addNeeds, NO_NEED } from '#model/needs.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { ownMounts } from '#model/task-mounts.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { NOMINAL_CORES, neededOn, roomLeftOn, roomOf } from './room.ts';
 
 // Chooses a machine for each slot (one instance of a task): filters, then scores, as in swarmkit's scheduler
@@ -169,7 +169,7 @@ export function reserve(
 ): void {
   for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
   // The room of a temporary copy counts as free, so that it changes no placement. The copy ends when its room is needed.
-  if (isCopy(spec)) return;
+  if (isInTestStack(spec)) return;
   if (measured !== undefined) used.measured = addNeeds(used.measured ?? NO_NEED, measured);
   used.cpus += reserved(spec).cpus;
   used.memoryBytes += reserved(spec).memoryBytes;

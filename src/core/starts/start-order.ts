@@ -1,6 +1,6 @@
 import type { TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
-import { COPY_PRIORITY } from '../state/preemption.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
+import { TEST_STACK_PRIORITY } from '../state/preemption.ts';
 import { taskNamed } from '../state/task-named.ts';
 import type { ClusterState } from '../state/types.ts';
 
@@ -54,7 +54,7 @@ function rankStacks(state: ClusterState): Map<string, Omit<StartRank, 'depth'>> 
     if (spec.stack === undefined) continue;
     const { priority = spec.priority, stackIndex = acceptedIndex } = stacks.get(spec.stack) ?? {};
     stacks.set(spec.stack, {
-      priority: isCopy(spec) ? COPY_PRIORITY : Math.max(priority, spec.priority),
+      priority: isInTestStack(spec) ? TEST_STACK_PRIORITY : Math.max(priority, spec.priority),
       stackIndex: Math.min(stackIndex, acceptedIndex),
     });
   }

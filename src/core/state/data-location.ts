@@ -6,7 +6,7 @@ import { MEMBER_VOLUMES, unprotectedPaths } from '#model/image-volumes.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { needsShare } from '#model/shares.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { DataPlaces } from '../scheduling/types.ts';
 import { lastHolder } from './apply-slots.ts';
 import { groupOwner } from './groups.ts';
@@ -60,7 +60,7 @@ export function dataLocation(
 ): DataLocation {
   const { name, group, backup, volumes } = task.spec;
   // The data of a temporary copy is meant to be lost.
-  if (isCopy(task.spec)) return NO_DATA;
+  if (isInTestStack(task.spec)) return NO_DATA;
   if (backup !== undefined) {
     const stored = dataSetLocation(state, dataSetOf(name, slot?.slot ?? 0));
     return { ...stored, leftBehind: NO_PATHS, places: slot && placesOf(state, task, slot, stored.newest) };

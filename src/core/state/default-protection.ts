@@ -4,7 +4,7 @@ import { writtenDataBinds } from '#model/host-path-backups.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { DEFAULT_TIERS } from '#model/retention.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { DEFAULT_BACKUP } from '#model/task-document-backup.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import {
@@ -32,7 +32,7 @@ export const isReplicationOff = (state: ClusterState, spec: TaskSpec): boolean =
 export const mayOwnLastingData = (spec: TaskSpec): boolean =>
   spec.group === undefined &&
   spec.mode !== 'global' &&
-  !(spec.oneOff || spec.autoRemove || spec.managed || isCopy(spec) || holdsSharedVolumes(spec)) &&
+  !(spec.oneOff || spec.autoRemove || spec.managed || isInTestStack(spec) || holdsSharedVolumes(spec)) &&
   spec.labels[CHAIN_LABEL] === undefined;
 
 /** Whether the defaults of this file apply to an existing task. */

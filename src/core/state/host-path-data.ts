@@ -5,7 +5,7 @@ import { hostPathSetOf, isSetOfPath, writtenDataBinds } from '#model/host-path-b
 import { kindOn } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { lastHolder } from './apply-slots.ts';
@@ -49,7 +49,7 @@ function machineOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): Nod
 /** The paths that the slots may have written, each once. A temporary copy writes only to a private view of them. */
 export function hostPathUses(state: ClusterState, task: TaskRecord, slots = task.slots): HostPathUse[] {
   const paths = new Set(writtenDataBinds(task.spec).map(({ source }) => source));
-  if (paths.size === 0 || isCopy(task.spec) || task.spec.managed) return [];
+  if (paths.size === 0 || isInTestStack(task.spec) || task.spec.managed) return [];
   const nodes = new Set(slots.flatMap((slot) => machineOf(state, task, slot) ?? []));
   return [...nodes].flatMap((node) => [...paths].map((path) => ({ node, path, set: hostPathSetOf(node, path) })));
 }

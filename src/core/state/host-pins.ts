@@ -6,7 +6,7 @@ import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import { defineRecord } from './descriptors.ts';
 import { taskNamed } from './task-named.ts';
@@ -34,7 +34,7 @@ export const hostPins = defineRecord({
 
 /** An explicit `onNodeLoss: reschedule` declares the paths to be shared storage. */
 export function pinningPaths(spec: TaskSpec): string[] {
-  if (spec.onNodeLoss !== 'wait' || spec.mode === 'global' || isCopy(spec)) return [];
+  if (spec.onNodeLoss !== 'wait' || spec.mode === 'global' || isInTestStack(spec)) return [];
   // A job's attempts go to any machine that has its input.
   return pinningHostPaths(spec.job === undefined ? spec : withoutReadData(spec));
 }

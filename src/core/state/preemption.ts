@@ -3,7 +3,7 @@ import type { ApplyResult, Command } from '#model/commands.ts';
 import { sameGeneration } from '#model/generation.ts';
 import type { TaskId } from '#model/ids.ts';
 import type { SlotRecord, SlotState, TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { type DecisionDraft, decided, putTask, withSlot } from './change.ts';
 import { groupOwner, membersOf } from './groups.ts';
 import { refused } from './results.ts';
@@ -17,7 +17,7 @@ export const PREEMPTION_VERSION = 9;
 /** Puts every job below every service: priorities run from -1000 to 1000. */
 const JOB_OFFSET = 2001;
 /** Below every job, so a temporary copy of a stack is placed and started last, and evicts nothing. */
-export const COPY_PRIORITY = -2 * JOB_OFFSET;
+export const TEST_STACK_PRIORITY = -2 * JOB_OFFSET;
 
 type Assign = Pick<Extract<Command, { type: 'slot.assign' }>, 'evicts' | 'node' | 'slot'>;
 
@@ -31,7 +31,7 @@ export function jobOf(state: ClusterState, id: TaskId): BatchJob | undefined {
 
 /** The priority by which a task is placed and evicted. A group moves as a whole, so it has that of its highest task. */
 export function effectivePriority(state: ClusterState, task: TaskRecord): number {
-  if (isCopy(task.spec)) return COPY_PRIORITY;
+  if (isInTestStack(task.spec)) return TEST_STACK_PRIORITY;
   const job = jobOf(state, task.id);
   if (job !== undefined) return job.priority - JOB_OFFSET;
   const owner = groupOwner(state, task.spec) ?? task;

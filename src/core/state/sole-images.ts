@@ -3,7 +3,7 @@ import type { NodeId } from '#model/ids.ts';
 import { currentPins, pinnedReference } from '#model/image-pin.ts';
 import { ANY_IMAGE } from '#model/image-reference.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 
 export interface SoleImage {
   readonly image: string;
@@ -18,7 +18,7 @@ export function soleImages(tasks: Iterable<TaskRecord>, machines: readonly NodeF
     for (const image of images) holders.set(image, [...(holders.get(image)?.slice(0, 1) ?? []), nodeId]);
   const found = new Map<string, SoleImage>();
   for (const { spec } of tasks)
-    for (const pin of isCopy(spec) ? [] : currentPins(spec)) {
+    for (const pin of isInTestStack(spec) ? [] : currentPins(spec)) {
       const reference = pinnedReference(spec.image, pin);
       const [node, second] = holders.get(reference) ?? [];
       if (node === undefined || second !== undefined) continue;

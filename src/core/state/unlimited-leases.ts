@@ -5,7 +5,7 @@ import { namedMachine } from '#model/host-paths.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { Closed, GenerationSchema, NodeIdSchema, Str, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { isExclusive, type TaskSpec } from '#model/task-spec.ts';
 import { adoptions } from './adoptions.ts';
 import { defineCommand, defineRecord } from './descriptors.ts';
@@ -58,7 +58,7 @@ export function unlimitedHolders(state: ClusterState): (task: TaskRecord, slot: 
 /** Whether the task waits for a lost machine, and nothing replaces it with another task meanwhile. `node`: where it runs. */
 export function cannotFailOver(state: ClusterState, own: TaskSpec, node?: NodeId): boolean {
   const spec = groupOwner(state, own)?.spec ?? own;
-  const isReplaceable = spec.job !== undefined || spec.mode === 'global' || isCopy(spec);
+  const isReplaceable = spec.job !== undefined || spec.mode === 'global' || isInTestStack(spec);
   // Its folder task may fail over without it, and has to wait for its lease.
   if (foldersOf(own).length + foldersOf(spec).length > 0) return false;
   // The service that takes its place must be able to fail over from its first moment.

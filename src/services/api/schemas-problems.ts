@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import { HostPathBackups } from './schemas-data.ts';
-import { RunningCopy, StackCheckView } from '#model/copy-views.ts';
+import { RunningTestStack, StackCheckView } from '#model/test-stack-views.ts';
 import { OffsiteProblems } from '#model/offsite-views.ts';
 import { OperationView } from '#model/operations.ts';
 import { CertificateProblem } from '#model/task-domains.ts';
@@ -26,7 +26,7 @@ export const PROBLEM_FIELDS = {
     }),
   ),
   stackCopies: Type.Optional(
-    Type.Array(RunningCopy, { description: 'the temporary copies; absent if there are none' }),
+    Type.Array(RunningTestStack, { description: 'the temporary copies; absent if there are none' }),
   ),
   stackChecks: Type.Optional(
     Type.Array(StackCheckView, { description: 'of the stacks that have a check or a schedule' }),

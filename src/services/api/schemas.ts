@@ -13,7 +13,7 @@ import {
   TaskDataView,
 } from './schemas-data.ts';
 import { BACKUP_REASONS, PROBLEM_FIELDS } from './schemas-problems.ts';
-import { CopyOfField } from '#model/copy-views.ts';
+import { CopyOfField } from '#model/test-stack-views.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
 

@@ -19,7 +19,7 @@ import {
   partsOfDataSet,
   snapshotsOf,
 } from '#model/backups.ts';
-import { expectNoCopy } from './expect-no-copy.ts';
+import { expectNoTestStack } from './expect-no-test-stack.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { volumesOf } from '#model/image-volumes.ts';
@@ -27,7 +27,7 @@ import { offsiteOnlyError } from '#model/offsite-only.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { UNDO_POINT_MS } from '#model/undo-points.ts';
 import type { FeatureViews } from './feature-views.ts';
 import { isPartOf } from './find-task.ts';
@@ -62,7 +62,10 @@ const volumesInUse = (peer: Peer): DataSetId[] =>
 export function allSlotData(peer: Peer): SlotData[] {
   const ids = new Set([...peer.state().dataSets.keys(), ...volumesInUse(peer)]);
   for (const { spec, slots, imageVolumes } of peer.state().tasks.values())
-    if (!isCopy(spec) && (spec.backup !== undefined || ownDataVolumes(spec).length > 0 || imageVolumes !== undefined))
+    if (
+      !isInTestStack(spec) &&
+      (spec.backup !== undefined || ownDataVolumes(spec).length > 0 || imageVolumes !== undefined)
+    )
       for (const { slot } of slots) ids.add(dataSetOf(spec.name, slot));
   const byName = new Intl.Collator('en', { numeric: true });
   return [...ids].sort(byName.compare).map((id) => slotData(peer, id));
@@ -72,7 +75,7 @@ export function allSlotData(peer: Peer): SlotData[] {
 export function findSlots(peer: Peer, text: string): SlotData[] {
   const state = peer.state();
   const slotsOf = ({ spec, slots }: TaskRecord): SlotData[] => {
-    if (isCopy(spec)) expectNoCopy(state, spec.stack);
+    if (isInTestStack(spec)) expectNoTestStack(state, spec.stack);
     return slots.map((s) => slotData(peer, dataSetOf(spec.name, s.slot)));
   };
   // Data is kept by name, so every exact name wins over a task id.

@@ -24,7 +24,7 @@ interface Target {
   /** The cluster runs it for itself. */
   readonly isManaged?: boolean;
   /** It is a temporary copy, whose data is deleted with it. */
-  readonly isCopy?: boolean;
+  readonly isTestStack?: boolean;
 }
 
 export function taskTarget({ id, name, desired, managed, copyOf }: TaskView): Target {
@@ -42,11 +42,11 @@ export function stackTarget({ name }: { name: string }): Target {
   const verbs: Verb[] = ['remove'];
   if (tasks.some(({ state }) => state !== 'running')) verbs.push('start');
   if (tasks.some(({ desired }) => desired !== 'stopped')) verbs.push('stop', 'restart');
-  return { name, path: v1`/stacks/${name}`, verbs, isCopy: tasks.some(({ copyOf }) => copyOf) };
+  return { name, path: v1`/stacks/${name}`, verbs, isTestStack: tasks.some(({ copyOf }) => copyOf) };
 }
 
 function whatRemains(kind: Kind, targets: readonly Target[]): string {
-  const copies = targets.filter(({ isCopy }) => isCopy).map(({ name }) => name);
+  const copies = targets.filter(({ isTestStack }) => isTestStack).map(({ name }) => name);
   const kept = kind === 'task' ? 'backups' : 'data and files';
   if (copies.length === 0) return `${targets.length > 1 ? 'Their' : 'Its'} ${kept} stay.`;
   const deleted = `A temporary copy is deleted with all that was changed in it: ${copies.join(', ')}.`;

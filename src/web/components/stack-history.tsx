@@ -1,5 +1,5 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import type { CopyView } from '#features/applications/stack-copies/schemas.ts';
+import type { TestStackView } from '#features/applications/test-stacks/schemas.ts';
 import type { GoBackResult, StackPoint, StackPoints } from '#features/applications/stack-history/schemas.ts';
 import { parseTime } from '#model/typed-time.ts';
 import type { TaskView } from '#services/api/schemas.ts';
@@ -13,7 +13,7 @@ import '../styles/history.css';
 import { Action, textOf } from './forms.tsx';
 import { Card, type Children, Empty, Heading, Link, Loaded, Notice } from './layout.tsx';
 import { TaskState } from './outage.tsx';
-import { CopyPreview } from './stack-copies.tsx';
+import { TestStackPreview } from './test-stacks.tsx';
 
 // The points of a stack's history, each of which is its files, images and data together.
 
@@ -82,7 +82,7 @@ function GoBack({ stack, choice, onDone, label = 'Go back' }: Props & { choice: 
 
 function Actions({ stack, choice, onDone }: Props & { choice: Choice }) {
   const look = async (): Promise<void> => {
-    const { name } = await call<CopyView>('POST', v1`/stacks/${stack}/copies`, await requestFor(choice));
+    const { name } = await call<TestStackView>('POST', v1`/stacks/${stack}/copies`, await requestFor(choice));
     onDone({ copy: name });
   };
   return (
@@ -216,7 +216,7 @@ export function StackHistory({ stack }: { stack: string }) {
         {outcome && (
           <InView key={JSON.stringify(outcome)}>
             {'copy' in outcome ? (
-              <CopyPreview name={outcome.copy} />
+              <TestStackPreview name={outcome.copy} />
             ) : (
               <Restored {...outcome.restore} stack={stack} onDone={onDone} />
             )}

@@ -1,5 +1,5 @@
-import type { FailureLogView } from '#features/applications/stack-copies/schemas.ts';
-import type { TrialResult } from '#model/task-copy.ts';
+import type { FailureLogView } from '#features/applications/test-stacks/schemas.ts';
+import type { TrialResult } from '#model/test-stacks.ts';
 import { dateTime, duration } from '../format.ts';
 import { v1 } from '../state/api.ts';
 import { useQuery } from '../state/query.ts';

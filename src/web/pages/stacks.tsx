@@ -1,6 +1,6 @@
 import type { StackView } from '#features/applications/compose/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
-import { CopyNotice } from '../components/copy-notice.tsx';
+import { TestStackNotice } from '../components/test-stack-notice.tsx';
 import { Edit, EditLink, HistoryLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
@@ -22,10 +22,10 @@ import { href, navigate } from '../state/router.ts';
 import { TaskSections } from './task.tsx';
 
 const StackRevisions = lazy(() => import('./stack-revisions.tsx'), 'StackRevisions');
-const StackCopies = lazy(() => import('../components/stack-copies.tsx'), 'StackCopies');
+const TestStacks = lazy(() => import('../components/test-stacks.tsx'), 'TestStacks');
 const StackHistory = lazy(() => import('../components/stack-history.tsx'), 'StackHistory');
 const HistoryPage = lazy(() => import('../components/stack-history.tsx'), 'HistoryPage');
-const CopyDetails = lazy(() => import('../components/stack-copies.tsx'), 'CopyDetails');
+const TestStackDetails = lazy(() => import('../components/test-stacks.tsx'), 'TestStackDetails');
 
 const RemovedStacks = ({ names, withoutData }: { names: string[]; withoutData: string[] }) => (
   <Card title="Removed stacks">
@@ -113,8 +113,8 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
       {copyOf ? (
         <>
           <Heading title={name} />
-          <CopyNotice of={copyOf} />
-          <CopyDetails name={name} stack={copyOf} />
+          <TestStackNotice of={copyOf} />
+          <TestStackDetails name={name} stack={copyOf} />
         </>
       ) : (
         <Heading title={name}>
@@ -157,7 +157,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
           {!task && <StackHistory stack={name} />}
           <StackGit stack={name} />
           <StackUpdates stack={name} />
-          <StackCopies stack={name} />
+          <TestStacks stack={name} />
         </>
       )}
       {task ? (

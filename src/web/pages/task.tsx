@@ -2,7 +2,7 @@ import { describeRecovery } from '#services/api/outage-text.ts';
 import { describeSlowness } from '#features/monitoring/slowness/text.ts';
 import type { SlotView, TaskDetail, TaskView, WhyView } from '#services/api/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
-import { CopyNotice } from '../components/copy-notice.tsx';
+import { TestStackNotice } from '../components/test-stack-notice.tsx';
 import { Edit, EditLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
@@ -169,11 +169,11 @@ const SECTIONS = {
 };
 
 /** A copy has no backups, and its definition never changes. */
-const NOT_FOR_COPIES = ['Files', 'Backups', 'Revisions'];
+const NOT_FOR_TEST_STACKS = ['Files', 'Backups', 'Revisions'];
 
 export function TaskSections({ task, base, tab }: Props & { base: string[]; tab: string }) {
   const sections = Object.entries(SECTIONS)
-    .filter(([name]) => !task.copyOf || !NOT_FOR_COPIES.includes(name))
+    .filter(([name]) => !task.copyOf || !NOT_FOR_TEST_STACKS.includes(name))
     .filter(([name]) =>
       name === 'Files' ? can('operator') && (task.data || task.group) : name !== 'Terminal' || can('operator'),
     );
@@ -213,7 +213,7 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
           <code>task-org domain configure</code> or <code>task-org address</code>.
         </Notice>
       )}
-      {task.copyOf && <CopyNotice of={task.copyOf} />}
+      {task.copyOf && <TestStackNotice of={task.copyOf} />}
       {task.error && <Notice>{task.error}</Notice>}
       <Operations task={task.name} />
       <TaskSections task={task} base={['tasks', name]} tab={tab} />

@@ -6,9 +6,17 @@ import { followUp, PLAYS, settleGit, type Turn } from './commands.ts';
 import { STRIKES } from './faults.ts';
 import { INCIDENT_PLAYS } from './incidents.ts';
 import { Finding, type FindingKind, findGrowth, findLoss, type Rewind, type Usage } from './oracle.ts';
-import { type Choices, describeStep, isIncident, PROJECTS, type Step, scheduleYear, startsCopy } from './schedule.ts';
+import {
+  type Choices,
+  describeStep,
+  isIncident,
+  PROJECTS,
+  type Step,
+  scheduleYear,
+  startsTestStack,
+} from './schedule.ts';
 import { Site, type SiteOptions } from './site.ts';
-import { checkAfterCopies } from './stack-copies.ts';
+import { checkAfterTestStacks } from './test-stacks.ts';
 import { measureUsage } from './usage.ts';
 
 const SERVICES = 3 * PROJECTS.length;
@@ -73,7 +81,7 @@ async function play(site: Site, step: Step, rewinds: Rewinds): Promise<string[]>
       asFinding('failed'),
     );
   await settleGit(turn).catch(asFinding('failed'));
-  if (startsCopy(kind)) await checkAfterCopies(turn);
+  if (startsTestStack(kind)) await checkAfterTestStacks(turn);
   return restored;
 }
 

@@ -6,7 +6,7 @@ import { acknowledged, inApp, listBackups, putBack } from './checks.ts';
 import { Finding } from './oracle.ts';
 import type { Command, Step } from './schedule.ts';
 import type { Site } from './site.ts';
-import { checkStack, lookAtCopy } from './stack-copies.ts';
+import { checkStack, lookAtTestStack } from './test-stacks.ts';
 
 const SYNC_MS = 300_000;
 
@@ -104,7 +104,7 @@ export const PLAYS: Readonly<Record<Command, (turn: Turn) => Promise<unknown>>> 
   // `git sync` exits with 1 here. `settleGit` checks the outcome.
   'bad-push': (turn) => push(turn, true).catch(() => {}),
   offsite: ({ run }) => run('offsite', 'now'),
-  try: lookAtCopy,
+  try: lookAtTestStack,
   check: checkStack,
   'try-update': async ({ site, run, number }) => {
     await site.pushVersion(number);

@@ -3,12 +3,12 @@ import { createRng } from '#model/random.ts';
 // The steps of a year, from a seed. Pure. ../README.md describes the values.
 
 /** The commands that start a temporary copy of the project. */
-const WITH_COPY = ['try', 'check', 'try-update'] as const;
+const WITH_TEST_STACK = ['try', 'check', 'try-update'] as const;
 /** An owner's commands. Every second one meets a fault. */
 export const COMMANDS = [
   ...['drain', 'move', 'restart', 'edit', 'down-up', 'stop-start', 'put-back', 'restore', 'backup'],
   ...['verify', 'keys', 'rebalance', 'copies', 'update', 'offsite', 'push', 'bad-push'],
-  ...WITH_COPY,
+  ...WITH_TEST_STACK,
 ] as const;
 export const FAULTS = ['power', 'blink', 'cable', 'switch', 'engine', 'site', 'full-disk', 'clock'] as const;
 /** Steps that bring their own fault. */
@@ -47,7 +47,7 @@ export interface Choices {
   readonly isAlwaysFaulty: boolean;
 }
 
-export const startsCopy = (kind: Kind): boolean => WITH_COPY.some((one) => one === kind);
+export const startsTestStack = (kind: Kind): boolean => WITH_TEST_STACK.some((one) => one === kind);
 export const isIncident = (kind: Kind): kind is Incident => INCIDENTS.some((one) => one === kind);
 
 /** Each kind and each fault comes up once before any is repeated. */

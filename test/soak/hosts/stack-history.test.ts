@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
-import type { CopyView } from '#features/applications/stack-copies/schemas.ts';
+import type { TestStackView } from '#features/applications/test-stacks/schemas.ts';
 import type { StackPoint } from '#features/applications/stack-history/schemas.ts';
 import { report } from '#test/fixtures/example-cluster.ts';
 import { GitHome } from '#test/fixtures/git-home.ts';
@@ -150,7 +150,7 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
 
     it('starts a copy of each row while the stack is in the trash', async () => {
       for (const point of points) {
-        const copy = JSON.parse(await home.must(`try shop --at ${point.id} --format json`)) as CopyView;
+        const copy = JSON.parse(await home.must(`try shop --at ${point.id} --format json`)) as TestStackView;
         expectAsTold(point, await stateOf(copy.name));
         await home.must(`try --rm ${copy.name}`);
       }

@@ -88,7 +88,7 @@ const SHARED: Column<TaskView> = {
   width: 36,
 };
 
-const COPY_OF: Column<TaskView> = { title: 'COPY OF', priority: 'high', value: (t) => t.copyOf ?? '' };
+const TEST_STACK_OF: Column<TaskView> = { title: 'COPY OF', priority: 'high', value: (t) => t.copyOf ?? '' };
 
 function stateOf(task: TaskView): string {
   const { state } = task;
@@ -123,7 +123,7 @@ export function psCommand(program: Command): void {
       [
         { title: 'ID', priority: 'low', value: (t) => (options.trunc === false ? t.id : shortId(t.id)) },
         { title: 'NAME', priority: 'key', value: (t) => t.name, width: 32 },
-        ...(listing.items.some((t) => t.copyOf) ? [COPY_OF] : []),
+        ...(listing.items.some((t) => t.copyOf) ? [TEST_STACK_OF] : []),
         { title: 'IMAGE OR COMMAND', priority: 'low', value: (t) => t.image || t.command.join(' '), width: 36 },
         { title: 'NODE', priority: 'high', value: (t) => t.node, width: 28 },
         { title: 'STATE', priority: 'high', value: stateOf },

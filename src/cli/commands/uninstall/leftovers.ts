@@ -23,7 +23,7 @@ import { liveFolderLeftovers } from '#features/data/live-folders/service.ts';
 import { networkLeftovers } from '#features/network/service-network/service.ts';
 import { deviceAt, mountsBelow, unmount } from '#features/data/replication/client.ts';
 import { SecretFiles } from '#features/applications/secrets/service.ts';
-import { copyLeftovers } from '#features/applications/stack-copies/service.ts';
+import { testStackLeftovers } from '#features/applications/test-stacks/service.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { Leftover } from '#services/feature-service.ts';
@@ -204,7 +204,7 @@ export async function cleanMachine(peer: Peer, withVolumes: boolean): Promise<st
     () => peerProcesses(peer),
     () => containers(peer, withVolumes),
     () => processTasks(peer),
-    () => copyLeftovers(dir, peer.nodes),
+    () => testStackLeftovers(dir, peer.nodes),
     () => subPathLeftovers(new EngineApi(), peer.nodes),
     () => ownMounts(dir).map((path) => ({ name: `mount ${path}`, remove: () => unmount(path, true) })),
     () =>

@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { Closed, ReplacementId, Str } from '#model/record-schemas.ts';
 import { SecretName } from '#model/task-secrets.ts';
 import { PortSpec } from '#model/task-spec.ts';
-import { CopyOfField } from '#model/copy-views.ts';
+import { CopyOfField } from '#model/test-stack-views.ts';
 import { EndsHistory, MissingGrants, TaskView } from '#services/api/schemas.ts';
 import { SpacePlan } from '#services/api/schemas-data.ts';
 import { StartAdopted } from './core/adoption.ts';

@@ -13,7 +13,7 @@ import {
 import { mayCreate } from '#model/host-paths.ts';
 import { needsShare, shareProblem } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { expectOutside } from './data-directory.ts';
 import type { FoundPath } from './examine.ts';
@@ -65,7 +65,7 @@ export async function enforceAllowList(
     if (source !== bind.source && !ENGINE_SOCKETS.includes(bind.source))
       refuse(await missingForTarget({ ...bind, source }, allow), `, to which ${bind.source} links`);
     // A copy of a stack gets an empty directory of its own instead.
-    if (kind === 'missing' && !isCopy(spec)) {
+    if (kind === 'missing' && !isInTestStack(spec)) {
       if (checkCreation === undefined || !mayCreate(bind) || !mayCreate({ ...bind, source }))
         throw cannotMount(bind, 'ENOENT');
       const obstacle = needsShare(bind) ? undefined : await checkCreation(bind);

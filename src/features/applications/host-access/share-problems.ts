@@ -4,7 +4,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { needsShare, type ShareReport, sharedMounts, shareName, shareProblem } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { ViewHook } from '#services/api/feature-views.ts';
 import type { FeatureContext } from '#features/context.ts';
 
@@ -27,7 +27,7 @@ export function shareProblems(spec: TaskSpec, reports: readonly ShareReport[] = 
 
 /** The fault moves no task, because a task that hangs on a share cannot be stopped, and the share probably hangs everywhere. */
 export function shareFault(assigned: readonly TaskSpec[], reports: readonly ShareReport[] | undefined): CheckResult {
-  const problems = new Set(assigned.flatMap((spec) => (isCopy(spec) ? [] : shareProblems(spec, reports))));
+  const problems = new Set(assigned.flatMap((spec) => (isInTestStack(spec) ? [] : shareProblems(spec, reports))));
   if (problems.size === 0) return 'healthy';
   const remedy = 'check its server and this mount; tasks that use it start again by themselves';
   return { affects: [], cause: [...problems].sort().join('; '), remedy };

@@ -4,7 +4,7 @@ import { currentPins, pinnedReference } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ApiContext } from '#services/api/context.ts';
-import { expectNoCopy } from '#services/api/expect-no-copy.ts';
+import { expectNoTestStack } from '#services/api/expect-no-test-stack.ts';
 import { route } from '#services/api/openapi.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import { presentRevision } from '#features/applications/compose/core.ts';
@@ -48,7 +48,7 @@ async function listPoints({ driver }: ApiContext, stack: string): Promise<StackP
   // Without a master, the history is shown as this peer knows it.
   await driver.readCurrent();
   const state = driver.peer.state();
-  expectNoCopy(state, stack);
+  expectNoTestStack(state, stack);
   const points = historyOf(state, stack);
   const renamed = points.length > 0 || state.taskNames.has(stack) ? undefined : renamedStacks.get(state, stack);
   if (renamed !== undefined)

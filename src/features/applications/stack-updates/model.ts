@@ -4,7 +4,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import { ImagePins, ImageVersion } from '#model/image-pin.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
 import { MAX_UPDATE_MS } from '#model/update-policy.ts';
-import { TrialResult } from '#model/task-copy.ts';
+import { TrialResult } from '#model/test-stacks.ts';
 import { TaskSpec } from '#model/task-spec.ts';
 import {
   DeploymentId,

@@ -122,7 +122,7 @@ function ownStacks(scope: Scope, { body }: Request): void {
 }
 
 /** A copy has the stack's secrets and data. The handler passes the specs of the backups' time to `request.permit`. */
-function copyStack(scope: Scope, request: Request): void {
+function startTestStack(scope: Scope, request: Request): void {
   const stack = writable(scope, stackInPath(scope, request));
   if (request.body.offsite !== undefined)
     throw forbidden('offsite: a limited token cannot read off-site snapshots', 'use the backups in the cluster');
@@ -137,7 +137,7 @@ function copyStack(scope: Scope, request: Request): void {
 }
 
 /** Only the name still tells whose a copy was once it has ended. */
-const copyInPath = (scope: Scope, { params: { name = '' } }: Request): string =>
+const testStackInPath = (scope: Scope, { params: { name = '' } }: Request): string =>
   readable(scope, originalOf(scope, name) ?? name.replace(/-copy-[0-9a-f]{4}$/, ''), `stack ${name}`);
 
 const OPEN: RouteRule = {};
@@ -201,15 +201,15 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'POST /v1/stacks/:name/runs/:id/signal': CHANGE_STACK,
 
   'GET /v1/copies': ownItems('stack'),
-  'GET /v1/copies/:name': { check: copyInPath },
-  'DELETE /v1/copies/:name': { check: copyInPath },
+  'GET /v1/copies/:name': { check: testStackInPath },
+  'DELETE /v1/copies/:name': { check: testStackInPath },
   'POST /v1/copies/:name/links': CHANGE_STACK,
-  'POST /v1/stacks/:name/copies': { check: copyStack },
+  'POST /v1/stacks/:name/copies': { check: startTestStack },
   'GET /v1/stacks/:name/checks': READ_STACK,
   'GET /v1/stacks/:name/checks/logs': READ_STACK,
-  'POST /v1/stacks/:name/checks': { check: copyStack },
+  'POST /v1/stacks/:name/checks': { check: startTestStack },
   'DELETE /v1/stacks/:name/checks': CHANGE_STACK,
-  'PUT /v1/stacks/:name/checks/schedule': { check: copyStack },
+  'PUT /v1/stacks/:name/checks/schedule': { check: startTestStack },
   'DELETE /v1/stacks/:name/checks/schedule': CHANGE_STACK,
 
   'GET /v1/domains': ownItems('stack'),

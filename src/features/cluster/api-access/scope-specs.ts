@@ -248,7 +248,7 @@ export const privilegeOf = (scope: Scope, stack: string, specs: readonly TaskSpe
   first(specs, (spec) => problemOf(scope, stack, spec, spec));
 
 /** A copy may be from a time when its stack had more access. Its isolation leaves it only these kinds. */
-function privilegeOfCopy(scope: Scope, stack: string, spec: TaskSpec): ReturnType<Rule> {
+function privilegeOfTestStack(scope: Scope, stack: string, spec: TaskSpec): ReturnType<Rule> {
   const subject = { scope, stack, spec, isUnchanged: true };
   const foreign = referencesOf(spec).find(({ kind, source }) => {
     const { stack: owner, versionOf = source } = scope.lookups.secret(scope.state, kind, source) ?? {};
@@ -263,5 +263,5 @@ function privilegeOfCopy(scope: Scope, stack: string, spec: TaskSpec): ReturnTyp
 export function privilegeIn(scope: Scope, stack: string): ReturnType<Rule> {
   const [specs, original] = [specsOf(scope).filter((spec) => spec.stack === stack), originalOf(scope, stack)];
   if (original === undefined) return privilegeOf(scope, stack, specs);
-  return privilegeIn(scope, original) || first(specs, (spec) => privilegeOfCopy(scope, original, spec));
+  return privilegeIn(scope, original) || first(specs, (spec) => privilegeOfTestStack(scope, original, spec));
 }

@@ -6,7 +6,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { SecretKind } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { apiTokens } from './core.ts';
 
 // What belongs to the stacks of a limited token.
@@ -85,7 +85,7 @@ export function taskNameProblem(scope: Scope, stack: string, name: string): stri
 /** Throws if a task, revision, job or any other record outside `stacks` refers to the tag. */
 export function expectUnsharedTag(scope: Scope, image: string, stacks: readonly string[]): void {
   // A copy keeps the version that it has begun with.
-  const specs = specsOf(scope).filter((spec) => !isCopy(spec) || spec.imagePins === undefined);
+  const specs = specsOf(scope).filter((spec) => !isInTestStack(spec) || spec.imagePins === undefined);
   const records = [...specs, ...[...scope.state.tables.values()].flatMap((table) => [...table.values()])];
   const others = records.filter((record) => !stacks.includes((record as Partial<TaskSpec> | null)?.stack ?? ''));
   if (imagesIn(others).includes(normalizeImage(image)))

@@ -6,7 +6,7 @@ import { retry } from '#driver/retry.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { type ApiContext, proposeOrThrow } from '#services/api/context.ts';
 import { hasMajorityWithout, isNeededForMajority } from '#services/api/quorum.ts';
 import { whatIfView } from '#services/api/task-data.ts';
@@ -44,7 +44,7 @@ export function obstacles({ driver }: FeatureContext): string[] {
   for (const task of view.state.tasks.values())
     for (const slot of task.slots) {
       const { name, mode, group } = task.spec;
-      if (mode === 'global' || isCopy(task.spec) || lastHolder(task, slot) !== self) continue;
+      if (mode === 'global' || isInTestStack(task.spec) || lastHolder(task, slot) !== self) continue;
       const { leftBehind } = dataLocation(view.state, task, slot);
       if (leftBehind.length > 0) found.push(`${name} has no backups, so ${leftBehind.join(', ')} is only here`);
       if (group !== undefined || task.desired !== 'running' || slot.state.kind !== 'assigned') continue;

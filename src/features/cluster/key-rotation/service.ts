@@ -25,7 +25,7 @@ import { repositories } from '#features/applications/git/model.ts';
 import { SECRET_TABLES } from '#features/applications/secrets/model.ts';
 import { encrypt } from '#features/applications/secrets/service.ts';
 import { webhooks } from '#features/monitoring/alerts/core.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { DATA_ROTATION_VERSION, MAX_DATA_ROTATION, rotateDataKey, rotateKeys } from './core.ts';
 import { type CredentialKind, DataRotationView, RotationView } from './schemas.ts';
 
@@ -36,7 +36,7 @@ const FORWARD_MS = 30_000;
 function outsideCredentials(state: ClusterState): RotationView['credentials'] {
   const secrets = [...SECRET_TABLES.secret.all(state).values()];
   const withEnv = [...state.tasks.values()]
-    .flatMap(({ spec }) => (isCopy(spec) ? [] : spec))
+    .flatMap(({ spec }) => (isInTestStack(spec) ? [] : spec))
     .filter(({ env, managed }) => !managed && Object.keys(env).some((name) => !name.startsWith('TASKORG_')));
   const found: Record<CredentialKind, Iterable<string>> = {
     'offsite-target': targets.all(state).keys(),

@@ -10,7 +10,7 @@ import { toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { CONTAINER_FILES_VERSION } from '#model/own-files.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import {
   ARCHIVE,
@@ -31,7 +31,7 @@ const SAVING: SaveAnswer = { state: 'saving', error: '' };
 
 /** Whether the task's containers have files that follow it to another machine. */
 export const takesFilesAlong = (spec: TaskSpec): boolean =>
-  keepsContainers(spec) && !spec.volumesOnly && !spec.oneOff && !isCopy(spec);
+  keepsContainers(spec) && !spec.volumesOnly && !spec.oneOff && !isInTestStack(spec);
 
 interface Source {
   readonly set: DataSetId;

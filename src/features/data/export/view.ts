@@ -25,7 +25,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
 import { documentOf } from '#model/task-document-of.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { isRecord } from '#model/schema-check.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { TakenInstant } from '#ports/task-backups.ts';
@@ -139,8 +139,8 @@ export interface Scope {
 }
 
 /** Recognizes the record of a temporary copy's stack, and the records that name it as their stack, such as its secrets. */
-function belongsToCopy(state: ClusterState): (record: { key: string; value: unknown }) => boolean {
-  const copies = [...new Set([...state.tasks.values()].flatMap(({ spec }) => (isCopy(spec) ? spec.stack : [])))];
+function belongsToTestStack(state: ClusterState): (record: { key: string; value: unknown }) => boolean {
+  const copies = [...new Set([...state.tasks.values()].flatMap(({ spec }) => (isInTestStack(spec) ? spec.stack : [])))];
   return ({ key, value }) =>
     copies.some((name) => key === `stack/${name}` || (isRecord(value) && value.stack === name));
 }
@@ -151,20 +151,20 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
   const state = peer.state();
   const inScope = [...state.tasks.values()]
     // A restore must not run a one-off task again.
-    .filter(({ spec }) => !spec.oneOff && !isCopy(spec) && (stack === undefined || spec.stack === stack))
+    .filter(({ spec }) => !spec.oneOff && !isInTestStack(spec) && (stack === undefined || spec.stack === stack))
     .map((one) => withoutHold(state, one));
   if (stack !== undefined && inScope.length === 0)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls' });
   // The master of a restored cluster creates the managed tasks itself.
   const chosen = (task === undefined ? inScope : [findTask(peer, task)]).filter(
-    ({ spec }) => !spec.managed && !isCopy(spec),
+    ({ spec }) => !spec.managed && !isInTestStack(spec),
   );
   const managedImages = [...state.tasks.values()].flatMap(({ spec }) => (spec.managed && spec.image ? spec.image : []));
-  const isOfCopy = belongsToCopy(state);
+  const isOfTestStack = belongsToTestStack(state);
   const records = [...state.tables]
     .filter(([prefix]) => state.catalog.records.get(prefix)?.exportedSince !== undefined)
     .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })))
-    .filter((record) => !isOfCopy(record))
+    .filter((record) => !isOfTestStack(record))
     .concat(
       // An earlier release could not restore the export.
       state.catalog.hooks.flatMap(

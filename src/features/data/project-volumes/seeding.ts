@@ -8,7 +8,7 @@ import { sameValue } from '#core/state/stable.ts';
 import type { ChunkId } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import type { MountContext } from './context.ts';
@@ -65,7 +65,7 @@ export async function seedVolumes(
     const dir = parts.find(({ name }) => name === `volume/${volume}`)?.path;
     if (seed === undefined || dir === undefined) continue;
     // A copy from an off-site snapshot has got the files that the cluster lacks from there.
-    if (isCopy(spec) && newestOf(ctx, seed) === undefined && existsSync(join(dir, SEED_CONTENT))) continue;
+    if (isInTestStack(spec) && newestOf(ctx, seed) === undefined && existsSync(join(dir, SEED_CONTENT))) continue;
     const known = conflictRecords.get(ctx.peer.state(), `${taskId}.${volume}`);
     const writable = mounts.some(({ readOnly }) => !readOnly);
     const isRestored = replica.base?.chosen === true && known?.seed === seed;
@@ -76,7 +76,7 @@ export async function seedVolumes(
     const target = { project, volume: real, dir, seed: present, writable, isRestored, isRunning };
     const { last } = await seedVolume(ctx, target, signal);
     if (last?.withheld) withheld.push(volume);
-    if (last === undefined || isCopy(spec)) continue;
+    if (last === undefined || isInTestStack(spec)) continue;
     const lists = last.withheld ? [last.conflicts, last.deleted, last.overwritten] : [];
     const { count = last.withheld ? 1 : 0, paths = [] } = lists.find((list) => list.count > 0) ?? {};
     const isDetailed = clusterSupports(ctx.peer.state(), CHOICES_VERSION) && (writable || count > 0);

@@ -15,7 +15,7 @@ import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 import { ORIGINAL_FAULTS } from '#model/machine-faults.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TieBreakerView } from '#model/tie-breaker.ts';
-import type { StackCheckView } from '#model/copy-views.ts';
+import type { StackCheckView } from '#model/test-stack-views.ts';
 import { digestOf } from '#core/state/stable.ts';
 
 // An alert leaves the cluster, so it never repeats an error of a task or a reason that can quote one. Those can hold a stack's variables.

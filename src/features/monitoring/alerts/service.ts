@@ -37,7 +37,7 @@ import { openTarget } from './sealed-target.ts';
 import { serverOfUrl } from '#model/dependencies.ts';
 import { gitAlerts, isBeingUpdated, updateAlerts } from './update-alerts.ts';
 import { FAULTS_VERSION } from '#model/machine-faults.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 
 const CHECK_MS = 2000;
 /** Asking for the state of backups costs a request to each machine. */
@@ -76,7 +76,7 @@ export function createAlertService(ctx: FeatureContext, capacity: () => Promise<
     }
     const view = look(peer, new Map(), lastBackups, await api.views.ask());
     const { peers, dataSets } = peer.state();
-    const tasks = [...peer.state().tasks.values()].filter(({ spec }) => !isCopy(spec));
+    const tasks = [...peer.state().tasks.values()].filter(({ spec }) => !isInTestStack(spec));
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
     const { offsiteProblems = [], certificateProblems = [], rebootProblem, tieBreaker } = api.views.problemFields();
     return [

@@ -6,7 +6,7 @@ import type { ReplicaName } from '#model/generation.ts';
 import type { DesiredReplica, ObservedReplica, ReconcileEvent, ReplicaId } from '#core/reconcile/types.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { stopsWhenUnhealthy } from '#model/first-check.ts';
 import type { OutputReader, OutputStart } from '#ports/output-reader.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -194,7 +194,7 @@ export class Recorder {
       replicaId: formatReplicaId(replica),
       runtime: spec.runtime,
       ...(job && position >= 0 && { job: { name: job.name, index: job.index, attempt, position } }),
-      ...(isCopy(spec) && { isTemporary: true as const }),
+      ...(isInTestStack(spec) && { isTemporary: true as const }),
       ...(constraints.length > 0 && { constraints }),
       node: this.#ctx.transport.self,
       machine: this.#ctx.name,

@@ -5,7 +5,7 @@ import { readProcStat } from '#adapters/process/proc-fs.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { NodeResources, ReplicaFact } from '#model/facts.ts';
 import { taskAt } from '#model/task-update.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { HostMetrics } from '#ports/host.ts';
 import { readUsage } from '#ports/runtime.ts';
 import { nodeName } from '#services/api/views.ts';
@@ -54,7 +54,7 @@ export class Sampler {
     // The samples of a temporary copy would outlive it.
     const running = peer
       .replicas()
-      .filter(({ state, taskId }) => state === 'running' && !isCopy(peer.state().tasks.get(taskId)?.spec));
+      .filter(({ state, taskId }) => state === 'running' && !isInTestStack(peer.state().tasks.get(taskId)?.spec));
     const gpus = peer.facts().get(peer.self)?.resources.gpus ?? [];
     const gpuBytes = sum(gpus.map(({ memoryBytes }) => memoryBytes));
     if (gpus.length > 0) await this.#readGpus(running.length > 0);

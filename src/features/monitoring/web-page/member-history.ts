@@ -2,7 +2,7 @@ import type { PeerNotice } from '#core/peer/types.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import type { EventView } from '#services/api/schemas.ts';
 import { look, nodeName, viewEvent, viewSlot } from '#services/api/views.ts';
@@ -138,7 +138,7 @@ export class MemberHistory {
       const task = state.tasks.get(taskId);
       // The proxy of the domains does not move, so a failover does not wait for it.
       if (task?.spec.managed && task.spec.mode === 'global') return [];
-      return task && !isCopy(task.spec) ? { taskId, slot, owners: this.#ownersOf(state, task) } : [];
+      return task && !isInTestStack(task.spec) ? { taskId, slot, owners: this.#ownersOf(state, task) } : [];
     });
   }
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';
-import { privileges } from '#features/applications/stack-copies/core/isolate.ts';
+import { privileges } from '#features/applications/test-stacks/core/isolate.ts';
 import { FIELDS, type Subject } from '#features/cluster/api-access/scope-specs.ts';
 import { requiredGrants } from '#model/host-access.ts';
 import { containerEnv, HOOK_KEYS, HOOK_KINDS, hookEnv } from '#model/task-hooks.ts';

@@ -5,7 +5,7 @@ import { eventsOf, specsOfEvent } from '#core/state/stack-events.ts';
 import { links } from '#features/applications/git/model.ts';
 import { assignNames } from '#features/applications/git/runner/stack-names.ts';
 import { knownStack } from '#features/applications/git/service/deploy-stack.ts';
-import { checkSchedules } from '#features/applications/stack-copies/model.ts';
+import { checkSchedules } from '#features/applications/test-stacks/model.ts';
 import { historyOf } from '#features/applications/stack-history/core/choose.ts';
 import { NewNames } from '#features/applications/stack-rename/service/names.ts';
 import { updateSchedules } from '#features/applications/stack-updates/model.ts';

@@ -3,7 +3,7 @@ import { carryOut } from '#features/applications/stack-updates/service/runner.ts
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
 import { updateAlerts } from '#features/monitoring/alerts/update-alerts.ts';
-import type { TrialResult } from '#model/task-copy.ts';
+import type { TrialResult } from '#model/test-stacks.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { editedShop, type Services, some } from './edited-shop.ts';

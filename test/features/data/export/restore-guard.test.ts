@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { planCertificates } from '#features/network/https-domains/core/certificate-plan.ts';
 import { domainRestore } from '#features/network/https-domains/restore.ts';
-import { specToStart } from '#features/applications/stack-copies/core/restored.ts';
+import { specToStart } from '#features/applications/test-stacks/core/restored.ts';
 import { aboutOf, decodeManifest, type Manifest, sealManifest } from '#features/data/export/manifest.ts';
 import { planGuard, type RestoreMode } from '#features/data/export/restore-guard.ts';
 import { serviceDirectory, withheld } from '#features/network/service-network/core.ts';

@@ -19,7 +19,7 @@ import { type DownFlags, downServices, downUnlessWhole } from './down-services.t
 import { confirmDeletion, namedData } from './down-volumes.ts';
 import { withStoredVolumes } from './identity.ts';
 import { confirmOtherFile, describeOtherFile, projectInFolder, wholeStackHint } from './other-file.ts';
-import { fetchAllServices, isCopyStack, stackRoute, unlessInvalid } from './project.ts';
+import { fetchAllServices, isTestStack, stackRoute, unlessInvalid } from './project.ts';
 import { whileElecting } from './retry.ts';
 
 export async function down(
@@ -31,7 +31,7 @@ export async function down(
   if (services.length > 0) return await downServices(client, options, services, flags);
   const { volumes = false, timeout, yes, rmi, removeOrphans } = flags;
   const name = findProjectName(options);
-  if (await isCopyStack(client, name)) {
+  if (await isTestStack(client, name)) {
     for (const task of (await whileElecting(() => remove(client, name, false, { timeout }))).tasks)
       print(`${task} removed`);
     return;

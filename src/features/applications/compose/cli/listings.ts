@@ -40,7 +40,7 @@ const REPLICATION: Column<Pick<SlotView, 'replication'>> = {
   value: ({ replication }) => (replication ? summarizeReplication(replication) : ''),
 };
 
-const COPY_OF: Column<StackView> = { title: 'COPY OF', value: ({ copyOf = '' }) => copyOf };
+const TEST_STACK_OF: Column<StackView> = { title: 'COPY OF', value: ({ copyOf = '' }) => copyOf };
 
 const STATUSES = ['paused', 'restarting', 'removing', 'running', 'dead', 'created', 'exited'];
 
@@ -185,7 +185,7 @@ export function lsCommand(compose: Command): void {
       [
         { title: 'NAME', value: ({ name }) => name },
         { title: 'STATUS', value: ({ status }) => status },
-        ...(listing.items.some(({ copyOf }) => copyOf) ? [COPY_OF] : []),
+        ...(listing.items.some(({ copyOf }) => copyOf) ? [TEST_STACK_OF] : []),
         { title: 'UPDATED', value: ({ updatedAt }) => age(updatedAt) },
         { title: 'CONFIG FILES', value: ({ source }) => source, width: 80 },
       ],

@@ -140,7 +140,7 @@ export const projectName = async (compose: Command): Promise<string> => findProj
 export const stackRoute = (name: string): string => `/v1/stacks/${encodeURIComponent(name)}`;
 
 /** Whether the stack is a temporary copy, which has nothing to do with the files here. A failure shows in the request that follows. */
-export async function isCopyStack(client: ApiClient, name: string): Promise<boolean> {
+export async function isTestStack(client: ApiClient, name: string): Promise<boolean> {
   const listing = await client.get<{ items: StackView[] }>('/v1/stacks').catch(() => undefined);
   return listing?.items.some((stack) => stack.name === name && stack.copyOf !== undefined) === true;
 }

@@ -9,7 +9,7 @@ import { wholeSeconds } from '#terminal/time-options.ts';
 import { flushFolders, flushOrWarn } from '#terminal/flush-folders.ts';
 import { findProjectName } from '../loader/load-project.ts';
 import type { StackRemoval } from '../service/lifecycle-schemas.ts';
-import { isCopyStack, loadOptions, projectName, stackRoute } from './project.ts';
+import { isTestStack, loadOptions, projectName, stackRoute } from './project.ts';
 import { listServices } from './replicas.ts';
 import { waitForStack } from './wait.ts';
 
@@ -105,7 +105,7 @@ async function start(
   const name = findProjectName(options);
   const noDeps = deps === false || undefined;
   const { uploadEditedBinds, warnOfOtherEdits } = await import('./edited-binds.ts');
-  const takesEdits = !(await isCopyStack(client, name));
+  const takesEdits = !(await isTestStack(client, name));
   if (takesEdits) await warnOfOtherEdits(client, options);
   const edits = takesEdits ? await uploadEditedBinds(client, options, verb, services, noDeps) : undefined;
   await flushOrWarn(client, { stack: name });

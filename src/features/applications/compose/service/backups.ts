@@ -14,7 +14,7 @@ import { isActive, type TaskRecord } from '#model/records.ts';
 import { writtenShares } from '#model/shares.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, settleAll } from '#services/api/context.ts';
-import { expectNoCopy } from '#services/api/expect-no-copy.ts';
+import { expectNoTestStack } from '#services/api/expect-no-test-stack.ts';
 import { saveLastWrites } from '#services/api/last-writes.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
 import { expectStoppable, replaceData } from '#services/api/replace-data.ts';
@@ -93,7 +93,7 @@ async function dataOf(api: ApiContext, name: string) {
   const { peer } = api.driver;
   expectOk(await api.driver.readCurrent(), `stack ${name}`);
   const state = peer.state();
-  expectNoCopy(state, name);
+  expectNoTestStack(state, name);
   const owners = dataOwnersOf(state, name);
   const tasks = owners.length > 0 ? stackTasks(state, name) : findStack(api, name);
   const ids: DataSetId[] =

@@ -13,7 +13,7 @@ import type { NodeId } from '#model/ids.ts';
 import { Str } from '#model/record-schemas.ts';
 import { AbsolutePath } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { type ApiContext, expectOk } from '#services/api/context.ts';
 import { bytesOf, fields, route, type Routes } from '#services/api/openapi.ts';
 import { replaceData } from '#services/api/replace-data.ts';
@@ -162,7 +162,7 @@ export function importSource(
     isRunning: desired === 'running',
   }));
   const outsider = [...state.tasks.values()].find(
-    ({ spec }) => spec.stack !== name && !isCopy(spec) && usesPath(spec, path),
+    ({ spec }) => spec.stack !== name && !isInTestStack(spec) && usesPath(spec, path),
   );
   if (outsider !== undefined) return { path, users, obstacle: `${outsider.spec.name}, outside the stack, uses it too` };
   const earlier = importedPaths(state, name).find((one) => overlaps(one, path));

@@ -13,7 +13,7 @@ import { imageFor } from '#model/image-pin.ts';
 import { LIMITS } from '#model/limits.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { expectNoCopy } from '#services/api/expect-no-copy.ts';
+import { expectNoTestStack } from '#services/api/expect-no-test-stack.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { replaceData } from '#services/api/replace-data.ts';
 import { planSpace, type SpaceChange } from '#services/api/space-plan.ts';
@@ -88,7 +88,7 @@ export async function deploy(
     });
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
-  expectNoCopy(peer.state(), name);
+  expectNoTestStack(peer.state(), name);
   expectNotRenamed(name, renamedStacks.get(peer.state(), name)?.to);
   expectAdoptionKept(peer.state(), name, request);
   const stale = revisionRefusal(peer.state(), name, request.revision);

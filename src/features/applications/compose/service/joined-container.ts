@@ -3,14 +3,14 @@ import { hasContainerName } from '#model/container-name.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 
 // Resolves `network_mode: container:NAME` for a container of another stack.
 
 /** Finds the tasks that a container name may refer to. The most exact rule that matches any task wins. */
 function tasksCalled(state: ClusterState, name: string, { stack }: TaskSpec): TaskSpec[] {
   const others = [...state.tasks.values()].flatMap(({ spec }) =>
-    spec.stack === stack || spec.oneOff || isCopy(spec) ? [] : spec,
+    spec.stack === stack || spec.oneOff || isInTestStack(spec) ? [] : spec,
   );
   const rules = [
     (one: TaskSpec) => one.name === name || `${one.name}-1` === name,

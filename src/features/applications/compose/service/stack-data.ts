@@ -7,7 +7,7 @@ import { dataSetOf, volumesAmong } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isImageVolumePart } from '#model/image-volumes.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { survey } from '#features/applications/host-access/service.ts';
 import { isProjectVolume, type KnownVolumes } from '#features/data/project-volumes/document.ts';
@@ -51,7 +51,7 @@ export function servicesOf(api: ApiContext, stack: string): ServiceData[] {
 /** The volumes that exist only on the machines that ran them. The backup service deletes those that have had backups. */
 export function unprotectedVolumes(api: ApiContext, stack: string): LocalVolume[] {
   // A temporary copy's machine deletes its data.
-  if (stackTasks(api.driver.peer.state(), stack).some(({ spec }) => isCopy(spec))) return [];
+  if (stackTasks(api.driver.peer.state(), stack).some(({ spec }) => isInTestStack(spec))) return [];
   const all = servicesOf(api, stack)
     .filter(({ holder, isUnprotected }) => isUnprotected && !hasBackups(api, holder))
     .flatMap(({ holder, mounts }) => mounts.map(({ volume }) => ({ task: holder, volume })));

@@ -5,7 +5,7 @@ import { partsOfDataSet } from '#model/backups.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { type ApiContext, expectVersion, proposeCommand, untilApplied } from '#services/api/context.ts';
 import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
@@ -39,7 +39,7 @@ export async function takeDown(
 ): Promise<StackRemoval> {
   const tasks = stackTasks(api.driver.peer.state(), name);
   // A temporary copy has nothing to save, and nothing of it goes to the trash.
-  if (tasks.some(({ spec }) => isCopy(spec))) {
+  if (tasks.some(({ spec }) => isInTestStack(spec))) {
     await untilApplied(api, (await proposeCommand(api, `stack ${name}`, removeStack, { name, data: true })).index);
     return { tasks: tasks.map(({ spec }) => spec.name) };
   }

@@ -6,7 +6,7 @@ import { taskNamed } from '#core/state/task-named.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { exposedPorts } from '#model/task-container.ts';
 import { networkMode, networksOf } from '#model/task-network.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { slotHostname } from '#features/applications/container-tools/core.ts';
 import {
   type DirectoryInput,
@@ -62,7 +62,7 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
   for (const service of services) {
     const { spec } = service;
     // A proxy must not route to a temporary copy, whose image may have labels.
-    if (isCopy(spec)) continue;
+    if (isInTestStack(spec)) continue;
     const owner = networkOwner(input.state, spec);
     const networks = networksOf(owner).map((one) => (owner === spec ? one : { ...one, aliases: [] }));
     if (spec.runtime !== 'docker' || spec.volumesOnly || !networks.some(({ name }) => wanted.has(name))) continue;

@@ -7,7 +7,7 @@ import { isTag, normalizeImage } from '#model/image-reference.ts';
 import { Closed, Null, Str, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import {
   CheckFailure,
   CheckOutcome,
@@ -84,7 +84,7 @@ export const setSchedule = defineCommand({
 });
 
 export const isChecked = ({ spec, desired }: TaskRecord): boolean =>
-  spec.runtime === 'docker' && desired === 'running' && !spec.oneOff && !spec.job && !isCopy(spec);
+  spec.runtime === 'docker' && desired === 'running' && !spec.oneOff && !spec.job && !isInTestStack(spec);
 
 /** Includes those of replicas that a rolling update has yet to replace. */
 export const runningPins = (task: TaskRecord): ImagePin[] =>

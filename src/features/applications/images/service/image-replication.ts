@@ -14,7 +14,7 @@ import type { NodeId } from '#model/ids.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { hashText, rendezvousScore } from '#model/rendezvous.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { Clock } from '#ports/clock.ts';
 import type { ImageStore } from '#ports/images.ts';
 import type { Log } from '#ports/log.ts';
@@ -48,7 +48,7 @@ const healthy = (view: View): readonly NodeFacts[] =>
 export function imagesOnlyHere(view: View): readonly string[] {
   const wanted = new Set<string>();
   for (const { spec, slots } of view.state().tasks.values())
-    if (spec.runtime === 'docker' && !isCopy(spec) && slots.some(({ state }) => state.kind === 'assigned')) {
+    if (spec.runtime === 'docker' && !isInTestStack(spec) && slots.some(({ state }) => state.kind === 'assigned')) {
       if (spec.imagePins === undefined) wanted.add(normalizeImage(spec.image));
       for (const pin of currentPins(spec)) wanted.add(pinnedReference(spec.image, pin));
     }

@@ -10,7 +10,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, expectOk, metaOf } from '#services/api/context.ts';
-import { expectNoCopy } from '#services/api/expect-no-copy.ts';
+import { expectNoTestStack } from '#services/api/expect-no-test-stack.ts';
 import { expectStoppable, replaceData } from '#services/api/replace-data.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import { type DeployBody, deploymentCommands, revisionsOf } from '#features/applications/compose/core.ts';
@@ -160,7 +160,7 @@ export async function goBackTo(ctx: GoBackContext, stack: string, request: GoBac
   const { dryRun, ...choice } = request;
   expectOk(await api.driver.readCurrent(), `stack ${stack}`);
   const present = api.driver.peer.state();
-  expectNoCopy(present, stack);
+  expectNoTestStack(present, stack);
   const point = choosePoint(present, stack, choice);
   const { state, trash } = point;
   const then = await stackToRestore(ctx, stack, point);

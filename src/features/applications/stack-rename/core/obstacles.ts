@@ -7,13 +7,13 @@ import { eventsOf, specsOfEvent } from '#core/state/stack-events.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { type DataSetRecord, dataSetOf, hasBackups } from '#model/backups.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { foldersOf } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { oneShotStarts, revisionsOf } from '#features/applications/compose/core.ts';
 import { dataOwnersOf, isStackData, stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { links } from '#features/applications/git/model.ts';
-import { pendingChecks } from '#features/applications/stack-copies/model.ts';
+import { pendingChecks } from '#features/applications/test-stacks/model.ts';
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
 import { instances } from '#features/compute/strategies/core.ts';
 
@@ -54,7 +54,7 @@ function whyNameIsTaken(state: ClusterState, from: string, to: string): string |
 
 function whyTaskStays(state: ClusterState, task: TaskRecord): string | undefined {
   const { name, oneOff, volumesOnly, managed } = task.spec;
-  if (isCopy(task.spec)) return 'it is a temporary copy';
+  if (isInTestStack(task.spec)) return 'it is a temporary copy';
   if (managed) return `the cluster itself manages ${name}`;
   if (oneOff || volumesOnly) return `a one-off task uses it; remove that first, as with task-org rm ${name}`;
   if (oneShotStarts.get(state, task.id) !== undefined && !hasEnded(task))

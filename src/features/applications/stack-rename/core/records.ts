@@ -16,7 +16,7 @@ import { type FilesRef, stacks, stackTasks } from '#features/applications/compos
 import { keptHostnames } from '#features/applications/container-tools/core.ts';
 import { fetchStates, links } from '#features/applications/git/model.ts';
 import { SECRET_TABLES } from '#features/applications/secrets/model.ts';
-import { checkSchedules, failureLogs, stackChecks } from '#features/applications/stack-copies/model.ts';
+import { checkSchedules, failureLogs, stackChecks } from '#features/applications/test-stacks/model.ts';
 import { earlierSpecs, stackUpdates, updateSchedules } from '#features/applications/stack-updates/model.ts';
 import { bindEdits, bindHomes, choiceRecords, liveRecords } from '#features/data/project-volumes/core.ts';
 import { origins } from '#features/network/service-network/core.ts';

@@ -1,6 +1,6 @@
 import { formatDuration } from '#model/human-units.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
-import type { TrialResult } from '#model/task-copy.ts';
+import type { TrialResult } from '#model/test-stacks.ts';
 import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { type Applied, type Commit, changedTasks, fitted, type Update, type Waiting } from '../model.ts';
 

@@ -3,7 +3,7 @@ import { digestOf } from '#core/state/stable.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
-import { TrialResult } from '#model/task-copy.ts';
+import { TrialResult } from '#model/test-stacks.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { STACK_LIMITS } from '#features/applications/compose/model.ts';
 import { activeUpdates, editedSpecs, type Update } from '../model.ts';

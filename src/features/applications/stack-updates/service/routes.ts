@@ -5,7 +5,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { didYouMean } from '#model/suggest.ts';
 import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
-import { expectNoCopy } from '#services/api/expect-no-copy.ts';
+import { expectNoTestStack } from '#services/api/expect-no-test-stack.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
 import { firstFiring } from '#features/compute/jobs/core.ts';
@@ -102,7 +102,7 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
   async function change(name: string, create: () => Command): Promise<UpdatesView> {
     expectVersion(api, UPDATES_VERSION, 'compose update');
     await api.driver.readCurrent();
-    expectNoCopy(state(), name);
+    expectNoTestStack(state(), name);
     // This call throws for an unknown stack.
     viewUpdates(state(), name);
     await commitAndApply(api, `stack ${name}`, create());

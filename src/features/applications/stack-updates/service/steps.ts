@@ -10,7 +10,7 @@ import { currentPins, imageFor, releasePins, replacesImage } from '#model/image-
 import { normalizeImage } from '#model/image-reference.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { hasEnded, isActive, type TaskRecord } from '#model/records.ts';
-import type { TrialResult } from '#model/task-copy.ts';
+import type { TrialResult } from '#model/test-stacks.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf, retrying, settleAll } from '#services/api/context.ts';
 import { replaceData } from '#services/api/replace-data.ts';

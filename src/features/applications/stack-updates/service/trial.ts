@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { toTaskOrgError } from '#model/errors.ts';
 import type { OnProgress } from '#model/progress.ts';
-import type { TrialResult } from '#model/task-copy.ts';
+import type { TrialResult } from '#model/test-stacks.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { fingerprintsOf, stackVersion } from '../core/plan.ts';
 import { specsAfter, type Versions, versionsDigest } from '../core/trials.ts';

@@ -12,7 +12,7 @@ import type { NodeId } from '#model/ids.ts';
 import { NO_NEED, needOfTasks } from '#model/needs.ts';
 import { reserved } from '#model/reservations.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { CapacityView, Shortfall } from '../model.ts';
 import { countWaiting, loadOf, MAX_MOVES, planRebalance } from './rebalance.ts';
 import { shortfallOf } from './shortfall.ts';
@@ -24,7 +24,7 @@ const LOPSIDED_AT = 0.25;
 
 /** Runs that end and temporary copies are not measured, and a task that only holds volumes uses nothing. */
 export const isMeasurable = (spec: TaskSpec): boolean =>
-  !spec.job && !spec.oneOff && !spec.volumesOnly && !isCopy(spec);
+  !spec.job && !spec.oneOff && !spec.volumesOnly && !isInTestStack(spec);
 
 function describeLoad(machine: Candidate): string {
   const { name, used } = machine;

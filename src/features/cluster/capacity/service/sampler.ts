@@ -5,7 +5,7 @@ import type { ReplicaId } from '#core/reconcile/types.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { NEEDS_VERSION, type Room } from '#model/needs.ts';
 import { taskAt } from '#model/task-update.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { readUsage } from '#ports/runtime.ts';
 import { commit } from '#services/commit.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -75,7 +75,7 @@ export class Sampler {
     for (const id of this.#meters.keys()) if (!present.has(id)) this.#meters.delete(id);
     const services = replicas.filter(({ spec }) => isMeasurable(spec));
     // What an unmeasured service uses would count twice: as its need, and as used outside the cluster.
-    const isUnsettled = [...services, ...replicas.filter(({ spec }) => isCopy(spec))].some(
+    const isUnsettled = [...services, ...replicas.filter(({ spec }) => isInTestStack(spec))].some(
       ({ fact: { state }, meter }) =>
         state === 'running' ? meter.sampledAt < 0 : state === 'starting' || state === 'stopping',
     );

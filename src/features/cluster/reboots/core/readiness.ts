@@ -14,7 +14,7 @@ import type { NodeId } from '#model/ids.ts';
 import { imageFor } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { shortfallOf } from '#features/cluster/capacity/core.ts';
 import { conflictOf } from '#core/state/operations.ts';
 import { absences } from './records.ts';
@@ -87,7 +87,7 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
 
 /** A reboot waits for no job and no temporary copy. */
 const isService = ({ desired, spec }: TaskRecord): boolean =>
-  desired === 'running' && spec.job === undefined && !isCopy(spec);
+  desired === 'running' && spec.job === undefined && !isInTestStack(spec);
 
 /** Returns the names of the services that have a replica which should be running and is not. */
 export function notRunning({ state, facts, isAlive }: ClusterView): string[] {

@@ -13,7 +13,7 @@ import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { allowAdvice, bindGrants, type Grantee, granteeOf, isWithin, missingGrants } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -169,7 +169,7 @@ export class Folders {
 
   async #ofTask({ directory, path, task }: MountRequest, known: Folder | undefined): Promise<Folder> {
     const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
-    if (isCopy(spec))
+    if (isInTestStack(spec))
       throw new TaskOrgError('refused', `${spec.name} is a temporary copy, and a live folder would outlive it`, {
         hint: `take files out with task-org compose -p ${spec.stack} cp`,
       });

@@ -1,6 +1,6 @@
 import type { ClusterState } from '#core/state/types.ts';
 import type { ViewHook } from '#services/api/feature-views.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { coverageOf } from '../core/coverage.ts';
 import { offsiteProblems } from '../core/problems.ts';
 import { staleAfterMs } from '../core/schedule.ts';
@@ -44,7 +44,7 @@ export const offsiteViews = (state: () => ClusterState, wall: () => number): Vie
   taskFields: () => {
     if (targets.all(state()).size === 0) return undefined;
     const { ofTask } = coverageOf(state(), wall());
-    return (task) => (isCopy(task.spec) ? {} : { offsite: ofTask(task) });
+    return (task) => (isInTestStack(task.spec) ? {} : { offsite: ofTask(task) });
   },
   problemFields: () => {
     const problems = offsiteProblems(state(), wall());

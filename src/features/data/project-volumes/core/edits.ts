@@ -6,7 +6,7 @@ import type { ApplyHook, Change, ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { SEED_PATTERN, type TaskSpec } from '#model/task-spec.ts';
 
 // Saved edits of read-only binds. They are recorded beside the specs, so they restart nothing and add no revision. See ../edits/README.md.
@@ -53,7 +53,7 @@ export function presentSeed(state: ClusterState, seed: string, untilMs = Number.
 
 /** By volume: the seeds of the binds that the task only reads. A stack's copy keeps the files that it began with. */
 export function copiedBinds(spec: TaskSpec): Map<string, string> {
-  const volumes = isCopy(spec) ? [] : spec.volumes;
+  const volumes = isInTestStack(spec) ? [] : spec.volumes;
   const isWritten = (volume: string): boolean => volumes.some(({ name, readOnly }) => name === volume && !readOnly);
   return new Map(volumes.flatMap(({ name, seed }) => (seed === undefined || isWritten(name) ? [] : [[name, seed]])));
 }

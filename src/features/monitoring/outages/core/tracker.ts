@@ -11,7 +11,7 @@ import { type Generation, sameBase, sameGeneration } from '#model/generation.ts'
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { OUTAGE_PHASES, type OutagePhase, type OutageReport, outageMs } from '#model/outage.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 
 // Follows each slot from the loss of its replica until a successor is ready. Every peer does so, since any peer may run the
 // successor. A peer that missed the beginning asks the others. Peers exchange only durations, so their clocks need not agree.
@@ -179,7 +179,7 @@ export class OutageTracker {
   }
 
   #begin({ id, spec }: TaskRecord, slot: number, origin: Origin | undefined, now: number): Outage | undefined {
-    if (spec.job !== undefined || spec.mode === 'global' || isCopy(spec)) return undefined;
+    if (spec.job !== undefined || spec.mode === 'global' || isInTestStack(spec)) return undefined;
     const outage: Outage = { taskId: id, slot, origin, spentMs: new Map(), phase: 'placement', phaseSince: now };
     this.#open.set(slotText(outage), outage);
     return outage;

@@ -4,7 +4,7 @@ import { writtenDataBinds } from '#model/host-path-backups.ts';
 import { unprotectedPaths } from '#model/image-volumes.ts';
 import type { TaskRecord } from '#model/records.ts';
 import type { SiteLossView, SiteWhatIfView } from '#model/offsite-views.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { jobs, schedules } from '#features/compute/jobs/core.ts';
 import { isFinished } from '#features/compute/jobs/model.ts';
 import { coverageOf, offsiteProblems } from '#features/data/offsite/core.ts';
@@ -19,7 +19,7 @@ const hasOwnData = (task: TaskRecord | undefined): boolean =>
 export function whatIfSite(state: ClusterState, wall: number): SiteWhatIfView {
   const coverage = coverageOf(state, wall);
   const ofTasks = [...state.tasks.values()]
-    .filter(({ spec }) => !isCopy(spec))
+    .filter(({ spec }) => !isInTestStack(spec))
     .map(
       (task): SiteLossView => ({
         kind: 'task',

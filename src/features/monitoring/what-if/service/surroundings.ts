@@ -5,7 +5,7 @@ import { knownAddresses } from '#adapters/host/known-addresses.ts';
 import { currentPins, pinnedReference } from '#model/image-pin.ts';
 import { parseIp } from '#model/ip-address.ts';
 import { serverOf } from '#model/shares.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import type { FeatureViews } from '#services/api/feature-views.ts';
 import { startRounds } from '#services/rounds.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -20,7 +20,7 @@ type Context = Pick<FeatureContext, 'driver' | 'transport' | 'clock' | 'log'>;
 
 const runningSpecs = ({ driver }: Context) =>
   [...driver.peer.state().tasks.values()].flatMap(({ desired, spec }) =>
-    desired === 'running' && !isCopy(spec) ? spec : [],
+    desired === 'running' && !isInTestStack(spec) ? spec : [],
   );
 
 /** A tunnel device has no hardware address. */

@@ -1,5 +1,5 @@
 import type { TaskId } from '#model/ids.ts';
-import { isCopy } from '#model/task-copy.ts';
+import { isInTestStack } from '#model/test-stacks.ts';
 import { isInternal, isOnLan } from '#model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
 import { accessChains } from './access.ts';
@@ -58,7 +58,7 @@ export function buildRules(input: RulesInput): Ruleset {
   );
   addFixedAddresses(ruleset, input, local);
   addWaysOut(ruleset, input, local);
-  addCopies(ruleset, input, local);
+  addTestStacks(ruleset, input, local);
   for (const [name, chain] of otherSiteChains(input.topology, local)) ruleset.chains.set(name, chain);
   for (const [name, chain] of Object.entries(accessChains(input.topology, local, foreignTraffic(input.topology))))
     ruleset.chains.set(name, chain);
@@ -259,9 +259,9 @@ function addWaysOut({ chains, sets }: Ruleset, input: RulesInput, local: readonl
 }
 
 /** An internal network still reaches its machine's own servers at the gateway. A copy of a stack reaches only DNS there. */
-function addCopies({ chains, sets }: Ruleset, input: RulesInput, local: readonly LocalContainer[]): void {
+function addTestStacks({ chains, sets }: Ruleset, input: RulesInput, local: readonly LocalContainer[]): void {
   const elements = new Set([
-    ...local.flatMap(({ spec, address }) => (isCopy(spec) ? address : [])),
+    ...local.flatMap(({ spec, address }) => (isInTestStack(spec) ? address : [])),
     ...(input.stillIsolated ?? []),
   ]);
   if (elements.size === 0) return;
