@@ -10,7 +10,7 @@ healthCheck: { http: 80/, interval: 2s, timeout: 1s, retries: 3 }
 constraints: [node.labels.zone!=attic]
 onPartition: keep
 ---
-# Volumes make a task exclusive (onPartition: stop): never two copies, whatever the network does.
+# Volumes make a task exclusive (onPartition: stop): never two replicas, whatever the network does.
 name: db
 image: redis:7
 args: [redis-server, --appendonly, 'yes']

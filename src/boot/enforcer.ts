@@ -96,57 +96,58 @@ export class Enforcer {
 
   /** Repeated at every check, in case another program has thawed the cgroup. */
   #freeze(replica: RegistryEntry): boolean {
-    const { copyId, deadlineMs } = replica;
+    const { copyId: replicaId, deadlineMs } = replica;
     if (!mayFreeze(replica) || !replica.targets.every(this.#deps.freeze)) return false;
-    if (!this.#frozen.has(copyId)) this.#log('warn', { copyId, deadlineMs }, 'lease expired: replica frozen');
-    this.#frozen.add(copyId);
+    if (!this.#frozen.has(replicaId))
+      this.#log('warn', { copyId: replicaId, deadlineMs }, 'lease expired: replica frozen');
+    this.#frozen.add(replicaId);
     return true;
   }
 
-  #unfence({ copyId, deadlineMs }: RegistryEntry, now: number): void {
-    if (deadlineMs !== null && this.#frozen.delete(copyId)) {
-      this.#log('info', { copyId, deadlineMs }, 'lease renewed: replica thawed');
-      this.#thawing.set(copyId, now + THAW_AGAIN_MS);
+  #unfence({ copyId: replicaId, deadlineMs }: RegistryEntry, now: number): void {
+    if (deadlineMs !== null && this.#frozen.delete(replicaId)) {
+      this.#log('info', { copyId: replicaId, deadlineMs }, 'lease renewed: replica thawed');
+      this.#thawing.set(replicaId, now + THAW_AGAIN_MS);
     }
-    const until = this.#thawing.get(copyId);
+    const until = this.#thawing.get(replicaId);
     if (until === undefined) return;
-    if (until <= now) this.#thawing.delete(copyId);
-    this.thawIfAllowed(copyId);
+    if (until <= now) this.#thawing.delete(replicaId);
+    this.thawIfAllowed(replicaId);
   }
 
   async #sweep(due: RegistryEntry): Promise<void> {
     const { registry, kill, nowMs } = this.#deps;
-    const { copyId } = due;
-    this.#sweeping.set(copyId, Promise.resolve());
-    registry.update(copyId, { condemned: true });
-    this.#log('info', { copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
+    const { copyId: replicaId } = due;
+    this.#sweeping.set(replicaId, Promise.resolve());
+    registry.update(replicaId, { condemned: true });
+    this.#log('info', { copyId: replicaId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
     let hasWarned = false;
     try {
       for (;;) {
-        const replica = registry.get(copyId);
+        const replica = registry.get(replicaId);
         // The replica was removed, or registered again under the same id.
         if (this.#stopped || replica === undefined || !replica.condemned) return;
         const kills = Promise.allSettled(replica.targets.map((target) => kill(target, replica.killedAtMs !== null)));
-        this.#sweeping.set(copyId, kills);
+        this.#sweeping.set(replicaId, kills);
         const failure = (await kills).find((result) => result.status === 'rejected' || !result.value);
         if (failure !== undefined && !hasWarned) {
           hasWarned = true;
           const error = failure.status === 'rejected' ? String(failure.reason) : 'a process may still be alive';
-          this.#log('warn', { copyId, error }, 'a replica could not be killed; retrying');
+          this.#log('warn', { copyId: replicaId, error }, 'a replica could not be killed; retrying');
         }
-        const current = registry.get(copyId);
+        const current = registry.get(replicaId);
         if (current?.condemned === true && failure === undefined && current.killedAtMs === null) {
           const atMs = nowMs() + BOOT_TIME_ERROR_MS;
-          registry.update(copyId, { killedAtMs: atMs });
-          this.#log('info', { copyId, atMs }, 'a replica is dead');
-          this.#deps.onKilled(copyId, atMs);
+          registry.update(replicaId, { killedAtMs: atMs });
+          this.#log('info', { copyId: replicaId, atMs }, 'a replica is dead');
+          this.#deps.onKilled(replicaId, atMs);
         }
         // All dead replicas are due at the same moment, and so share one search for their cgroups.
         const pauseMs = failure === undefined ? SWEEP_AGAIN_MS - (performance.now() % SWEEP_AGAIN_MS) : 0;
         await new Promise((resolve) => setTimeout(resolve, Math.max(pauseMs, RETRY_MS)).unref());
       }
     } finally {
-      this.#sweeping.delete(copyId);
+      this.#sweeping.delete(replicaId);
       // If the id was registered again meanwhile, its new deadline must be enforced.
       this.look();
     }

@@ -18,7 +18,7 @@ const GUARD_DELAY = 0.4;
 const RESTART_DELAY_MS = 1000;
 
 export const GUARD_SCRIPT = `#!/bin/sh
-# Fences exclusive copies of task-org at their deadline when their supervisor cannot. usage: guard.sh FILE BOOTPID BOOTTICKS
+# Fences exclusive replicas of task-org at their deadline when their supervisor cannot. usage: guard.sh FILE BOOTPID BOOTTICKS
 file=$1 boot=$2 ticks=$3
 trap '' HUP INT TERM QUIT PIPE
 

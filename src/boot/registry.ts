@@ -36,6 +36,7 @@ export const mayFreeze = (replica: RegistryEntry): boolean =>
 export interface StoredRegistry {
   readonly bootId: string;
   readonly stopAllowanceMs: number;
+  /** The replicas, under the name that released supervisors wrote. */
   readonly copies: readonly RegistryEntry[];
 }
 
@@ -48,10 +49,10 @@ function readStored(dir: string): StoredRegistry | undefined {
 export function parseRegistry(text: string): StoredRegistry | undefined {
   const stored = parseJson(text);
   if (typeof stored !== 'object' || stored === null) return undefined;
-  const { bootId, stopAllowanceMs, copies } = stored as Partial<StoredRegistry>;
+  const { bootId, stopAllowanceMs, copies: replicas } = stored as Partial<StoredRegistry>;
   if (typeof bootId !== 'string' || !isStopAllowance(stopAllowanceMs)) return undefined;
-  if (!Array.isArray(copies) || copies.length > BOOT_LIMITS.replicas || !copies.every(isEntry)) return undefined;
-  return { bootId, stopAllowanceMs, copies };
+  if (!Array.isArray(replicas) || replicas.length > BOOT_LIMITS.replicas || !replicas.every(isEntry)) return undefined;
+  return { bootId, stopAllowanceMs, copies: replicas };
 }
 
 function isEntry(value: unknown): value is RegistryEntry {
@@ -167,8 +168,8 @@ export class Registry {
   }
 
   async #write(): Promise<void> {
-    const copies = [...this.#replicas.values()];
-    const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.stopAllowanceMs, copies });
+    const replicas = [...this.#replicas.values()];
+    const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.stopAllowanceMs, copies: replicas });
     // The guard would poll for ever for a lease that does not expire, also after the peer has stopped.
     const due = this.watched().filter(({ condemned, deadlineMs }) => condemned || (deadlineMs ?? 0) < NO_DEADLINE);
     const watched = due.map((replica) => ({

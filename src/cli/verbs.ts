@@ -189,7 +189,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
     [
       'try',
-      'run a stack on a copy of its data, or check its backups',
+      'run a test stack on the backups of a stack, or check them',
       async () => (await import('#features/applications/test-stacks/cli.ts')).tryCommand,
     ],
     [

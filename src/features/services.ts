@@ -116,11 +116,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   );
   const replication = createReplicationService(ctx, volumes, backup);
   const offsite = createOffsiteService(ctx, blobs);
-  const copyData = createTestStackDataService(ctx, blobs, offsite.reader);
+  const testStackData = createTestStackDataService(ctx, blobs, offsite.reader);
   const withDataRoot = (replica: DesiredReplica) => withTestStackRoot(ctx.dataDir, replication.withActiveRoot(replica));
   const apiAccess = createApiAccessService(ctx, STACK_LOOKUPS, publishedPageOf(ctx));
   const { linkToApp } = apiAccess;
-  const copies = createTestStackService(ctx, { blobs, offsite: offsite.reader, machine: copyData, linkToApp });
+  const testStacks = createTestStackService(ctx, { blobs, offsite: offsite.reader, machine: testStackData, linkToApp });
   const projectVolumes = createProjectVolumeService(
     ctx,
     blobs,
@@ -171,14 +171,14 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       needs: () => exportNeeds(driver.peer.state(), ctx.dataKeys),
     }),
     createComposeService(ctx, projectVolumes.transfers),
-    createStackUpdateService(ctx, images.operations, projectVolumes.transfers, copies.tryUpdate),
+    createStackUpdateService(ctx, images.operations, projectVolumes.transfers, testStacks.tryUpdate),
     createStackHistoryService(images, projectVolumes.transfers),
     createStackRenameService({ blobs, partsIn: projectVolumes.transfers.partsIn }),
     createGitService(ctx, projectVolumes.transfers, STACK_LOOKUPS),
-    copies,
+    testStacks,
     projectVolumes,
     projectVolumes.edits,
-    copyData,
+    testStackData,
     network,
     createReachabilityService(ctx),
     createSiteService(ctx),

@@ -34,7 +34,7 @@ export interface Grantee {
   readonly name: string;
 }
 
-/** A temporary copy uses the grants of its real stack. */
+/** A test stack uses the grants of its real stack. */
 export function granteeOf(spec: Pick<TaskSpec, 'name' | 'stack' | 'copyOf'>): Grantee {
   const stack = spec.copyOf?.stack ?? spec.stack;
   return stack === undefined ? { kind: 'task', name: spec.name } : { kind: 'stack', name: stack };

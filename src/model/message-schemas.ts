@@ -180,6 +180,7 @@ const Delta = Closed({
   version: Whole(),
   /** Everything but `copies`; null = unchanged. */
   head: Null(FactsHeadSchema),
+  /** Replicas, like `copies` in the facts. */
   changedCopies: list(ReplicaFactSchema, LIMITS.tasks),
   /** Keys `TASKID.SLOT.GENERATION` of replicas gone. */
   removedCopies: list(Str(512), REMOVED),

@@ -3,7 +3,7 @@ import { Null } from './record-schemas.ts';
 
 // What off-site backups add to the answers about tasks and the cluster. The targets' own routes belong to their feature.
 
-export const OffsiteCopyView = Type.Object(
+export const OffsiteCoverageView = Type.Object(
   {
     state: Type.Enum(['none', 'not-found', 'damaged', 'incomplete', 'stale', 'ok'], {
       description:
@@ -16,9 +16,9 @@ export const OffsiteCopyView = Type.Object(
     ),
     reason: Type.String({ description: 'what is missing, damaged or older than the snapshot; otherwise empty' }),
   },
-  { description: 'its freshest off-site copy' },
+  { description: 'its freshest off-site snapshot' },
 );
-export type OffsiteCopyView = Static<typeof OffsiteCopyView>;
+export type OffsiteCoverageView = Static<typeof OffsiteCoverageView>;
 
 export const OffsiteProblemView = Type.Object({
   target: Type.String(),
@@ -37,7 +37,7 @@ export const SiteLossView = Type.Object({
   name: Type.String(),
   stack: Type.Optional(Type.String()),
   hasData: Type.Boolean({ description: 'it has volumes, or uses those of its group' }),
-  ...OffsiteCopyView.properties,
+  ...OffsiteCoverageView.properties,
 });
 export type SiteLossView = Static<typeof SiteLossView>;
 

@@ -84,12 +84,12 @@ function check(schema: Node, value: unknown, path: string, issues: FieldIssue[])
   };
   if (schema.unit !== undefined) return checkUnit(schema, value, wrong);
   if (schema.anyOf !== undefined) {
-    const branch = branchOf(schema.anyOf, value);
-    // A branch of the right kind speaks for itself (its fields are named); otherwise the words of the whole are better.
-    if (branch === undefined) return wrong();
-    if (isRecord(value) || Array.isArray(value)) return check(branch, value, path, issues);
+    const variant = variantOf(schema.anyOf, value);
+    // The issues of a matching variant name its fields. Otherwise the description of the whole union is more useful.
+    if (variant === undefined) return wrong();
+    if (isRecord(value) || Array.isArray(value)) return check(variant, value, path, issues);
     const inner: FieldIssue[] = [];
-    check(branch, value, path, inner);
+    check(variant, value, path, inner);
     if (inner.length > 0) wrong();
     return;
   }
@@ -165,7 +165,7 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
 
 function unknownKey(schema: Node, key: string, known: readonly string[]): string {
   const [section = ''] = key.split('.');
-  if (known.includes(section) && branchOf([schema.properties?.[section] ?? {}], {}))
+  if (known.includes(section) && variantOf([schema.properties?.[section] ?? {}], {}))
     return `conflicts with the value of ${section}; write it once, below ${section}`;
   const alias = schema.aliases !== undefined && Object.hasOwn(schema.aliases, key) ? schema.aliases[key] : undefined;
   const hint = alias === undefined ? didYouMean(key, known) : ` (write ${alias})`;
@@ -191,14 +191,14 @@ function checkUnit(schema: Node, value: unknown, wrong: (expected?: string) => u
 const within = (schema: Node, amount: number): boolean =>
   amount >= (schema.minimum ?? Number.NEGATIVE_INFINITY) && amount <= (schema.maximum ?? Number.POSITIVE_INFINITY);
 
-/** The branch of a union that a value of this kind is measured by. */
-function branchOf(branches: readonly Node[], value: unknown): Node | undefined {
-  const exact = branches.find((b) => 'const' in b && b.const === value);
+/** The variant of a union against which a value of this type is checked. */
+function variantOf(variants: readonly Node[], value: unknown): Node | undefined {
+  const exact = variants.find((b) => 'const' in b && b.const === value);
   if (exact !== undefined) return exact;
-  return branches.find((b) => {
+  return variants.find((b) => {
     if ('const' in b) return false;
     if (b.unit !== undefined) return typeof value === 'string' || typeof value === 'number';
-    if (b.anyOf !== undefined) return branchOf(b.anyOf, value) !== undefined;
+    if (b.anyOf !== undefined) return variantOf(b.anyOf, value) !== undefined;
     switch (b.type) {
       case 'object':
         return isRecord(value);

@@ -186,7 +186,7 @@ function attachmentProblem(spec: TaskSpec): string | undefined {
 const ONLY_INTERNAL = 'cannot be reached, as all its networks are internal; add an ordinary network';
 
 function portsProblem(spec: TaskSpec): string | undefined {
-  // The machines relay the ports of a stack's copy from their own addresses, which an internal network may answer.
+  // The machines relay the ports of a test stack from their own addresses, which an internal network may answer.
   if (spec.copyOf && spec.ports.every(({ everyMachine }) => everyMachine)) return undefined;
   if (isInternal(spec) && spec.ports.length > 0) return ONLY_INTERNAL;
   if (spec.runtime === 'docker' && networkMode(spec) !== 'bridge' && spec.ports.length > 0)

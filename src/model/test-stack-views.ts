@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { TrialResult } from './test-stacks.ts';
 
-// What the common views show of the temporary copies of stacks, and of the checks that use them.
+// What the common views show of test stacks, and of the checks that use them.
 
 const Time = (description: string) => Type.Number({ description: `epoch ms ${description}` });
 
@@ -26,4 +26,4 @@ export const StackCheckView = Type.Object({
 });
 export type StackCheckView = Static<typeof StackCheckView>;
 
-export const CopyOfField = Type.Optional(Type.String({ description: 'set in a temporary copy: the real stack' }));
+export const CopyOfField = Type.Optional(Type.String({ description: 'set in a test stack: the real stack' }));

@@ -3,7 +3,7 @@ import { Closed } from './closed.ts';
 import { LIMITS } from './limits.ts';
 import { AbsolutePath } from './task-container.ts';
 
-// What other features need to know about the temporary copies of stacks. See src/features/applications/test-stacks/README.md.
+// What other features need to know about test stacks. See src/features/applications/test-stacks/README.md.
 
 export const COPIES_VERSION = 14;
 /** The records version that has `fault` in the result of a check. */
@@ -14,7 +14,7 @@ export const MAX_NOTE_LENGTH = 512;
 const Name = Type.String({ maxLength: 63 });
 
 export const TEST_STACK_SPEC_FIELDS = {
-  /** The task belongs to a temporary, isolated copy of that stack. No task document has this field. Since version 14. */
+  /** The task belongs to a test stack of that real stack. No task document has this field. Since version 14. */
   copyOf: Type.Optional(
     Closed({
       stack: Name,
@@ -29,12 +29,12 @@ export const TEST_STACK_SPEC_FIELDS = {
 
 export const isInTestStack = (spec: { readonly copyOf?: object } | undefined): boolean => spec?.copyOf !== undefined;
 
-/** How a copy differs from its stack, such as a service that was left out. */
+/** How a test stack differs from its stack, such as a service that was left out. */
 export const TestStackNotes = Type.Array(Type.String({ maxLength: MAX_NOTE_LENGTH }), { maxItems: MAX_NOTES });
 
 const Count = (description: string) => Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description });
 
-/** What the start of a copy has shown. */
+/** What the start of a test stack has shown. */
 export const TrialResult = Closed({
   outcome: Type.Enum(['passed', 'failed', 'not-tried'], { description: 'not-tried proves nothing either way' }),
   at: Count('epoch ms'),
@@ -47,7 +47,7 @@ export const TrialResult = Closed({
     }),
   ),
   startMs: Type.Optional(Count('from the start of the first container until all services were healthy')),
-  backupAt: Type.Optional(Count('epoch ms of the oldest backup that the copy started from')),
+  backupAt: Type.Optional(Count('epoch ms of the oldest backup that the test stack started from')),
   notes: TestStackNotes,
   isTransient: Type.Optional(
     Type.Literal(true, { description: 'it was not tried for a reason that may pass, such as a lack of room' }),

@@ -44,8 +44,8 @@ export class ClusterChanges {
   hasChanged(peer: Source, more?: unknown): boolean {
     const before = this.#inputs;
     const inputs: unknown[] = [this.#records.count(peer.state()), more];
-    for (const { copies, addresses, faults } of peer.facts().values())
-      inputs.push(copies, JSON.stringify(faults), ...addresses);
+    for (const { copies: replicas, addresses, faults } of peer.facts().values())
+      inputs.push(replicas, JSON.stringify(faults), ...addresses);
     for (const { status } of peer.members().values()) inputs.push(status);
     this.#inputs = inputs;
     return !isSame(inputs, before);

@@ -293,9 +293,9 @@ export const BENCHES: ReadonlyMap<
     },
   ],
   [
-    'copy',
+    'test-stack',
     {
-      about: "start time and room of a stack's copy, at two sizes of its photo library",
+      about: 'start time and room of a test stack, at two sizes of its photo library',
       run: benchTestStack,
       trials: 5,
     },

@@ -18,7 +18,7 @@ ${[...BENCHES].map(([name, { about }]) => `  ${name.padEnd(16)} ${about}`).join(
   --scale FACTOR            of the sizes and durations of a bench with parts, such as 0.1 for a first look (default: 1);
                             of library: only of its ten idle minutes
   --size SIZE               of offsite: measure memory with this much data too, such as 10g; of big-volume and adopt: the large files;
-                            of library, files and copy: the larger volume, beside one of a tenth of it
+                            of library, files and test-stack: the larger volume, beside one of a tenth of it
   --files N                 of big-volume, adopt and library: the number of small files
   --dir DIR                 the hosts' disks (default: ${DEFAULT_DIR})
   --prefix NAME             of the hosts; benches side by side need different ones, and subnets (default: ${DEFAULT_PREFIX})
@@ -60,8 +60,12 @@ async function main(argv: readonly string[]): Promise<number> {
   const sizeBytes = values.size === undefined ? null : parseBytes(values.size);
   if (sizeBytes === undefined) throw new Error(`--size is a size such as 10g, not '${values.size}'`);
   const writesFiles = ['big-volume', 'adopt', 'library'].some((name) => positionals.includes(name));
-  if (sizeBytes !== null && !writesFiles && !['offsite', 'files', 'copy'].some((name) => positionals.includes(name)))
-    throw new Error('only offsite, big-volume, adopt, library, files and copy take --size');
+  if (
+    sizeBytes !== null &&
+    !writesFiles &&
+    !['offsite', 'files', 'test-stack'].some((name) => positionals.includes(name))
+  )
+    throw new Error('only offsite, big-volume, adopt, library, files and test-stack take --size');
   if (values.files !== undefined && !(writesFiles && /^\d{1,7}$/.test(values.files)))
     throw new Error('--files is a number, and only big-volume, adopt and library take it');
   for (const name of positionals) {

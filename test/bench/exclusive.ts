@@ -9,7 +9,7 @@ const HOSTS = 5;
 const CASES = [
   { metric: 'host lost', allowedMs: 6_000, onMaster: false, moved: false },
   { metric: 'host lost that is also master', allowedMs: 7_000, onMaster: true, moved: false },
-  { metric: 'moved: its machine proves the old copy dead', allowedMs: 2_000, onMaster: false, moved: true },
+  { metric: 'moved: its machine proves the old replica dead', allowedMs: 2_000, onMaster: false, moved: true },
 ] as const;
 
 /**

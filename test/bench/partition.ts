@@ -16,8 +16,8 @@ const MANAGERS = 3;
 const MINORITY = 2;
 const CUT_MS = 20_000;
 const WATCHED_MS = 60_000;
-const DOUBLED = 'two copies at once';
-const ABSENT = 'longest time without a copy';
+const DOUBLED = 'two replicas at once';
+const ABSENT = 'longest time without a replica';
 
 /** One partition: what was started on the last host, witnessed by the replicas themselves. */
 interface Watched {
@@ -49,7 +49,7 @@ export async function benchPartition(context: BenchContext): Promise<BenchReport
     setting: [
       `${hosts} hosts of one machine, one Docker Engine each; swarm has ${MANAGERS} managers, all in the majority`,
       `the container's host and one more cut off for ${CUT_MS / 1000} s, healed, watched for ${WATCHED_MS / 1000} s more`,
-      'by the copies themselves: each writes the clock that all hosts share every 20 ms to a file outside the network',
+      'by the replicas themselves: each writes the clock that all hosts share every 20 ms to a file outside the network',
     ],
     series,
     comparisons,

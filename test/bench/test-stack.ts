@@ -32,12 +32,12 @@ const ALLOWED_SILENCE_MS = 1000;
 const ALLOWED_STORED_MB = 10;
 const [START, STORED, SILENCE] = [
   'try, until a photo is served',
-  'stored for the copy',
+  'stored for the test stack',
   "the real stack's longest silence",
 ];
-/** The hosts share one disk and two cores. A standby would be restored while the copies are measured. */
+/** The hosts share one disk and two cores. A standby would be restored while the test stacks are measured. */
 const FLAGS = ['--set', 'data.keepFree=2GiB', '--set', 'data.standby=0'];
-/** Without a health check, the copy counts as healthy a moment before its server listens. */
+/** Without a health check, the test stack counts as healthy a moment before its server listens. */
 const FETCH_CHECKSUM = `for try in $(busybox seq 100); do
   problem=$(busybox wget -qO /dev/null "$0" 2>&1) && break || busybox sleep 0.05
 done; echo -n "$problem"; busybox wget -qO- "$0" | busybox sha256sum`;
@@ -55,7 +55,7 @@ const PROJECT = {
   volumes: { library: {} },
 };
 
-/** What it costs to start a copy of a stack with a photo library, at two sizes of that library. */
+/** What it costs to start a test stack with a photo library, at two sizes of that library. */
 export async function benchTestStack(context: BenchContext): Promise<BenchReport> {
   const sizeBytes = context.sizeBytes ?? SIZE_BYTES;
   const measure = (bytes: number): Promise<readonly Series[]> =>
@@ -66,7 +66,7 @@ export async function benchTestStack(context: BenchContext): Promise<BenchReport
   const smallTimes = samples(small, `${START}: time`);
   const ratios = samples(large, `${START}: time`).map((seconds, trial) => seconds / (smallTimes[trial] ?? Number.NaN));
   return {
-    name: 'copy',
+    name: 'test-stack',
     setting: [
       'a web server with photos of 200 kB in a backed-up volume, on 3 hosts that share one disk',
       "read, written, CPU and memory are of task-org's processes; read includes the page cache, pipes and sockets",
@@ -116,7 +116,7 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
       const { items } = await cluster.fleet.request<{ items: BackupView[] }>('GET', '/v1/backups?task=photos-web');
       return items.some((one) => one.newest && one.files > 1 && !one.underReplicated);
     });
-    // Otherwise the cluster would start a test restore by itself, which would count as the copy's work.
+    // Otherwise the cluster would start a test restore by itself, which would count as the test stack's work.
     await taskOrg('backup', 'verify', 'photos-web');
     await lab.run(1, ['sync', '-f', '.'], options);
     const answers = await recordAnswers(lab, CLIENT_HOST, `http://${lab.address(1)}:8080/ready`);
@@ -129,7 +129,8 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
         const [port] = (JSON.parse(await taskOrg('try', 'photos', '--format', 'json')) as TestStackView).ports;
         const url = `http://${port?.address}:${port?.host}/${photo}`;
         const served = await lab.run(1, ['sh', '-c', FETCH_CHECKSUM, url]);
-        if (!served.startsWith(checksum)) throw new Error(`the copy did not serve the photo at ${url}: ${served}`);
+        if (!served.startsWith(checksum))
+          throw new Error(`the test stack did not serve the photo at ${url}: ${served}`);
       });
       meter.record(STORED, 'MB', Math.max(0, (await meter.storedBytes()) - storedBefore) / MB);
       await taskOrg('try', '--rm', 'photos');
@@ -147,5 +148,5 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
 
 function untilTestStackIsGone(lab: HostLab): Promise<boolean> {
   const hasNone = (host: number): boolean => namesIn(testStacksDirectory(peerDataDir(lab, host))).length === 0;
-  return until("the copy's files are gone", TIMEOUT_MS, () => PEER_HOSTS.every(hasNone));
+  return until("the test stack's files are gone", TIMEOUT_MS, () => PEER_HOSTS.every(hasNone));
 }

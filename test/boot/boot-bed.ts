@@ -161,10 +161,10 @@ export class BootBed {
 
   /** Registers an exclusive replica and gives it a deadline, milliseconds from now. Resolves to the deadline. */
   async lease(replicaId: string, target: KillTarget, inMs: number): Promise<number> {
-    this.tell({ do: 'register', copyId: replicaId, exclusive: true, targets: [target] });
+    this.tell({ do: 'register', replicaId, exclusive: true, targets: [target] });
     await this.event('registered');
     const deadlineMs = this.time.nowMs() + inMs;
-    this.tell({ do: 'deadline', copyId: replicaId, deadlineMs });
+    this.tell({ do: 'deadline', replicaId, deadlineMs });
     return deadlineMs;
   }
 

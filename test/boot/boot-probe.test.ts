@@ -119,7 +119,7 @@ describe('boot and the prober together', () => {
     const hello = await bed.event('hello');
     const port = (hello.facts as { probePort: number }).probePort;
     bed.tell({ do: 'identify', clusterId: 'c1', nodeId: 'peer-b', secret: 'secret' });
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     process.kill(hello.pid as number, 'SIGSTOP');
     const prober = new UdpSupervisorProber({ self: nodeId('peer-a'), clusterId: 'c1', key: () => key });

@@ -48,13 +48,13 @@ describe('boot and its agent', () => {
     const first = await bed.event('hello');
     expect(first.facts).toMatchObject({ agentRestarts: 0, registry: [] });
     const { target } = bed.victim();
-    bed.tell({ do: 'register', copyId: 'kept', exclusive: false, targets: [target] });
+    bed.tell({ do: 'register', replicaId: 'kept', exclusive: false, targets: [target] });
     await bed.event('registered');
     const deadline = await bed.lease('leased', bed.victim().target, 60_000);
-    bed.tell({ do: 'register', copyId: 'forgotten', exclusive: false, targets: [target] });
+    bed.tell({ do: 'register', replicaId: 'forgotten', exclusive: false, targets: [target] });
     await bed.event('registered');
-    bed.tell({ do: 'forget', copyId: 'forgotten' });
-    bed.tell({ do: 'register', copyId: 'last', exclusive: false, targets: [] });
+    bed.tell({ do: 'forget', replicaId: 'forgotten' });
+    bed.tell({ do: 'register', replicaId: 'last', exclusive: false, targets: [] });
     await bed.event('registered');
     process.kill(first.pid as number, 'SIGKILL');
     const second = await bed.event('hello');
@@ -174,7 +174,7 @@ describe('what hangs', () => {
     const agent = (await bed.event('hello')).pid as number;
     const victim = bed.victim();
     const deadline = await bed.lease('exclusive', victim.target, 4000);
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     boot.process.kill('SIGSTOP');
     const guard = pidIn('guard.pid');
@@ -197,12 +197,12 @@ describe('deadlines of exclusive replicas', () => {
     const agent = (await bed.event('hello')).pid as number;
     const victim = bed.victim();
     const other = bed.victim();
-    bed.tell({ do: 'register', copyId: 'available', exclusive: false, targets: [other.target] });
+    bed.tell({ do: 'register', replicaId: 'available', exclusive: false, targets: [other.target] });
     await bed.event('registered');
     const deadline = await bed.lease('exclusive', victim.target, 2500);
     // A renewal moves it on.
-    bed.tell({ do: 'deadline', copyId: 'exclusive', deadlineMs: deadline + 200 });
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'deadline', replicaId: 'exclusive', deadlineMs: deadline + 200 });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     process.kill(agent, 'SIGSTOP');
     try {
@@ -213,7 +213,7 @@ describe('deadlines of exclusive replicas', () => {
     } finally {
       process.kill(agent, 'SIGCONT');
     }
-    expect(await bed.event('killed')).toMatchObject({ copyId: 'exclusive' });
+    expect(await bed.event('killed')).toMatchObject({ replicaId: 'exclusive' });
     expect(process.kill(other.pid, 0)).toBe(true);
   });
 
@@ -223,21 +223,21 @@ describe('deadlines of exclusive replicas', () => {
     const victim = bed.victim();
     const deadline = await bed.lease('exclusive', victim.target, 2500);
     // Messages keep their order: once this one is answered, boot has the deadline.
-    bed.tell({ do: 'register', copyId: 'later', exclusive: false, targets: [bed.victim().target] });
+    bed.tell({ do: 'register', replicaId: 'later', exclusive: false, targets: [bed.victim().target] });
     await bed.event('registered');
     process.kill(agent, 'SIGKILL');
     expect(await victim.ended).toBeLessThan(deadline);
-    expect(await bed.event('killed')).toMatchObject({ copyId: 'exclusive' });
+    expect(await bed.event('killed')).toMatchObject({ replicaId: 'exclusive' });
   });
 
   it('a replica is killed at once when asked, whatever its kind, and stays condemned', async () => {
     bed.boot();
     await bed.event('hello');
     const victim = bed.victim();
-    bed.tell({ do: 'register', copyId: 'c', exclusive: false, targets: [victim.target] });
+    bed.tell({ do: 'register', replicaId: 'c', exclusive: false, targets: [victim.target] });
     await bed.event('registered');
-    bed.tell({ do: 'deadline', copyId: 'c', deadlineMs: null });
-    bed.tell({ do: 'deadline', copyId: 'c', deadlineMs: bed.time.nowMs() + 60_000 });
+    bed.tell({ do: 'deadline', replicaId: 'c', deadlineMs: null });
+    bed.tell({ do: 'deadline', replicaId: 'c', deadlineMs: bed.time.nowMs() + 60_000 });
     await bed.event('killed');
     await victim.ended;
   });
@@ -247,7 +247,7 @@ describe('deadlines of exclusive replicas', () => {
     await bed.event('hello');
     const victim = bed.victim();
     const deadlineMs = await bed.lease('c', victim.target, 59_000);
-    bed.tell({ do: 'deadline', copyId: 'c', deadlineMs, stopAllowanceMs: 60_000 });
+    bed.tell({ do: 'deadline', replicaId: 'c', deadlineMs, stopAllowanceMs: 60_000 });
     expect(await victim.ended).toBeLessThan(deadlineMs - 2000);
   });
 
@@ -255,7 +255,7 @@ describe('deadlines of exclusive replicas', () => {
     bed.boot();
     await bed.event('hello');
     const victim = bed.victim();
-    bed.tell({ do: 'register', copyId: 'c', exclusive: true, targets: [victim.target] });
+    bed.tell({ do: 'register', replicaId: 'c', exclusive: true, targets: [victim.target] });
     await bed.event('killed');
     await victim.ended;
   });
@@ -292,10 +292,10 @@ describe('the guard', () => {
     await bed.event('hello');
     const victim = bed.victim();
     const other = bed.victim();
-    bed.tell({ do: 'register', copyId: 'available', exclusive: false, targets: [other.target] });
+    bed.tell({ do: 'register', replicaId: 'available', exclusive: false, targets: [other.target] });
     await bed.event('registered');
     const deadline = await bed.lease('exclusive', victim.target, 3000);
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     const guard = pidIn('guard.pid');
     boot.process.kill('SIGKILL');
@@ -311,7 +311,7 @@ describe('the guard', () => {
     const agent = (await bed.event('hello')).pid as number;
     const victim = bed.victim();
     const deadline = await bed.lease('exclusive', victim.target, 1500);
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     process.kill(agent, 'SIGSTOP');
     boot.process.kill('SIGSTOP');
@@ -321,7 +321,7 @@ describe('the guard', () => {
       boot.process.kill('SIGCONT');
       process.kill(agent, 'SIGCONT');
     }
-    expect(await bed.event('killed')).toMatchObject({ copyId: 'exclusive' });
+    expect(await bed.event('killed')).toMatchObject({ replicaId: 'exclusive' });
   });
 
   it('goes on after boot has ended in peace while replicas are left, and ends at once when none is', async () => {
@@ -329,7 +329,7 @@ describe('the guard', () => {
     await bed.event('hello');
     const victim = bed.victim();
     const deadline = await bed.lease('exclusive', victim.target, 2500);
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     const guard = pidIn('guard.pid');
     boot.process.kill('SIGTERM');
@@ -351,8 +351,8 @@ describe('the guard', () => {
       const victim = bed.victim();
       await bed.lease('exclusive', victim.target, 60_000);
       const setDeadline = async (deadlineMs: number): Promise<void> => {
-        bed.tell({ do: 'deadline', copyId: 'exclusive', deadlineMs });
-        bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+        bed.tell({ do: 'deadline', replicaId: 'exclusive', deadlineMs });
+        bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
         await bed.event('registered');
       };
       await setDeadline(NO_DEADLINE);
@@ -387,7 +387,7 @@ describe('the guard', () => {
     const agent = (await bed.event('hello')).pid as number;
     const victim = bed.victim();
     const deadline = await bed.lease('exclusive', victim.target, 60_000);
-    bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+    bed.tell({ do: 'register', replicaId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     const guard = pidIn('guard.pid');
     process.kill(agent, 'SIGSTOP');
@@ -398,8 +398,8 @@ describe('the guard', () => {
     await bed.gone(agent);
     await bed.gone(guard);
     expect(hello.registered).toContainEqual(['exclusive', deadline]);
-    bed.tell({ do: 'deadline', copyId: 'exclusive', deadlineMs: null });
-    expect(await bed.event('killed')).toMatchObject({ copyId: 'exclusive' });
+    bed.tell({ do: 'deadline', replicaId: 'exclusive', deadlineMs: null });
+    expect(await bed.event('killed')).toMatchObject({ replicaId: 'exclusive' });
     await victim.ended;
   });
 });

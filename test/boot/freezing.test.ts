@@ -20,15 +20,16 @@ beforeEach(async () => {
 });
 afterEach(() => bed.dispose());
 
-const renew = (inMs: number): void => bed.tell({ do: 'deadline', copyId: 'db', deadlineMs: bed.time.nowMs() + inMs });
+const renew = (inMs: number): void =>
+  bed.tell({ do: 'deadline', replicaId: 'db', deadlineMs: bed.time.nowMs() + inMs });
 const frozen = (target: KillTarget) => until('a freeze', 50_000, async () => isFrozen(target));
 async function pause(by: PausedBy): Promise<unknown> {
-  bed.tell({ do: 'pause', copyId: 'db', by });
+  bed.tell({ do: 'pause', replicaId: 'db', by });
   return (await bed.event('paused')).error;
 }
 /** Resolves when everything sent so far is in the supervisor's files. */
 async function saved(): Promise<void> {
-  bed.tell({ do: 'register', copyId: 'barrier', exclusive: false, targets: [] });
+  bed.tell({ do: 'register', replicaId: 'barrier', exclusive: false, targets: [] });
   await bed.event('registered');
 }
 
@@ -74,7 +75,7 @@ for (const [version, mount] of [
       await frozen(target);
       await freeze(target); // waits for the last system call
       const last = writes();
-      bed.tell({ do: 'deadline', copyId: 'db', deadlineMs: null });
+      bed.tell({ do: 'deadline', replicaId: 'db', deadlineMs: null });
       await ended;
       expect(writes()).toBe(last);
     });
@@ -151,7 +152,7 @@ it.skipIf(lacks('root'))('renews a lease while the disk of the data directory is
     await bed.lease('db', target, 60_000);
     expect(() => writeFileSync(join(run, 'filler'), Buffer.alloc(128 * 1024))).toThrow(/ENOSPC/);
     const deadlineMs = Math.round(bed.time.nowMs()) + 600_000;
-    bed.tell({ do: 'deadline', copyId: 'db', deadlineMs });
+    bed.tell({ do: 'deadline', replicaId: 'db', deadlineMs });
     await saved();
     expect(readFileSync(join(openLeaseDir(bed.dataDir), 'registry.json'), 'utf8')).toContain(`${deadlineMs}`);
     expect(isAlive(target)).toBe(true);

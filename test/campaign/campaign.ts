@@ -251,7 +251,7 @@ class Campaign {
       ),
       partitions: count(PARTITION_KINDS, partitions),
       freezes: done.filter((round) => round.type === 'freeze').length,
-      copies: exclusive.length,
+      replicas: exclusive.length,
       ticks: { everyMs: TICK_MS },
       overlaps: overlaps.filter((one) => !one.afterThaw),
       afterThaw: overlaps.filter((one) => one.afterThaw),

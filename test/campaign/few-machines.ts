@@ -189,7 +189,7 @@ class SmallCluster {
       this.#lives().filter((life) => life.task === names.stop),
       [],
     );
-    if (overlaps.length > 0) wrong.push(`${overlaps.length} overlaps of exclusive copies`);
+    if (overlaps.length > 0) wrong.push(`${overlaps.length} overlaps of exclusive replicas`);
     await Promise.all(KINDS.map((kind) => this.#fleet.client(1).removeTask(names[kind])));
     return { row, wrong, elsewhereMs };
   }

@@ -11,7 +11,7 @@ export interface CampaignReport {
   readonly kills: Readonly<Record<KillKind, number>>;
   readonly partitions: Readonly<Record<PartitionKind, number>>;
   readonly freezes: number;
-  readonly copies: number;
+  readonly replicas: number;
   readonly ticks: { readonly everyMs: number };
   /** Of exclusive replicas, those after a thaw apart. */
   readonly overlaps: readonly Overlap[];
@@ -54,7 +54,7 @@ export function formatCampaign(report: CampaignReport): string {
     `  kills                ${sum(report.kills)}: ${kinds(KILL_KINDS, report.kills)}`,
     `  partitions           ${sum(report.partitions)}: ${kinds(PARTITION_KINDS, report.partitions)}`,
     `  freezes              ${report.freezes}`,
-    `  exclusive replicas     ${report.copies}, each ticking every ${report.ticks.everyMs} ms`,
+    `  exclusive replicas     ${report.replicas}, each ticking every ${report.ticks.everyMs} ms`,
     `  overlaps             ${overlaps(report.overlaps).join('\n')}`,
     `  overlaps after thaw  ${overlaps(report.afterThaw).join('\n')}`,
     `  closest hand-over    ${report.closestHandoverMs === undefined ? '-' : `${report.closestHandoverMs} ms between last and first tick, from host to host`}`,

@@ -29,11 +29,11 @@ async function otherAgent(
     const spec = ${JSON.stringify(sh(script))};
     const log = { error() {}, warn() {}, info() {}, debug() {} };
     const runtime = createProcessRuntime({ dataDir: ${JSON.stringify(m.dataDir)}, clusterId: 'test', nodeId: ${JSON.stringify(m.dataDir)}, log });
-    const copy = { taskId: 't1', slot: 0, generation: { epoch: 1, g: 1 }, specVersion: 1, spec, exclusive: false };
+    const replica = { taskId: 't1', slot: 0, generation: { epoch: 1, g: 1 }, specVersion: 1, spec, exclusive: false };
     const say = (words) => process.stdout.write(words + '\\n');
     const register = async (target) => ${until === 'registering' ? '{ say(JSON.stringify(target)); await new Promise(() => {}); }' : 'undefined'};
     setInterval(() => {}, 1000);
-    say((await runtime.start(copy, register, new AbortController().signal)).handle);`;
+    say((await runtime.start(replica, register, new AbortController().signal)).handle);`;
   const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', program], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });

@@ -68,7 +68,7 @@ export const nodeFacts: NodeFacts = {
   copies: [replicaFact, { ...replicaFact, slot: 1, generation: PROVISIONAL, state: 'backoff', exitCode: 1 }],
 };
 
-const { copies: _copies, ...factsHead } = nodeFacts;
+const { copies: _replicas, ...factsHead } = nodeFacts;
 
 const updates = [
   { id: N1, status: 'alive' as const, incarnation: incarnation(3), accusers: [] },

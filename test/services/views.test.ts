@@ -75,10 +75,10 @@ describe('task views', () => {
     const { peer, tasks } = crowd();
     let read = 0;
     const counted = [...peer.facts()].map(([id, facts]) => {
-      const { copies } = facts;
+      const { copies: replicas } = facts;
       const get = () => {
         read += 1;
-        return copies;
+        return replicas;
       };
       return [id, Object.defineProperty({ ...facts }, 'copies', { get })] as const;
     });

@@ -32,7 +32,7 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
     expect(report.overlaps).toEqual([]);
     expect(report.lost).toEqual([]);
     // Every exclusive task ticked, and some had to be started anew.
-    expect(report.copies).toBeGreaterThan(7);
+    expect(report.replicas).toBeGreaterThan(7);
   });
 
   it('the witness sees the overlaps of a cluster that does not enforce its leases', { timeout: 400_000 }, async () => {

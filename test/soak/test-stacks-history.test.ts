@@ -11,7 +11,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { REGISTRY_NEEDS, Registry } from '#test/fixtures/registry.ts';
 import { shopProject, shopVersions } from '#test/fixtures/shop-versions.ts';
 
-// A copy of an earlier moment has that moment's images, variables, secrets, project files and services, as well as its data.
+// A test stack of an earlier moment has that moment's images, variables, secrets, project files and services, as well as its data.
 // The tests build on each other.
 
 const HOSTS = [1, 2];
@@ -20,7 +20,7 @@ const SUBNET = '10.171.131.0/24';
 const WAIT = { timeout: 60_000, interval: 200 };
 
 describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
-  'a copy of an earlier moment',
+  'a test stack of an earlier moment',
   { timeout: 300_000 },
   () => {
     const engineArgs = ['--insecure-registry', SUBNET];
@@ -69,21 +69,25 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
     }
 
     async function lookAt(...args: string[]) {
-      const copy = JSON.parse(await taskOrg('try', 'shop', '--format', 'json', ...args)) as TestStackView;
-      const port = copy.ports.find(({ service }) => service === 'app');
-      const services = await taskOrg('compose', '-p', copy.name, 'ps', '--services');
+      const testStack = JSON.parse(await taskOrg('try', 'shop', '--format', 'json', ...args)) as TestStackView;
+      const port = testStack.ports.find(({ service }) => service === 'app');
+      const services = await taskOrg('compose', '-p', testStack.name, 'ps', '--services');
       const seen = {
         version: await lab.run(1, ['busybox', 'wget', '-Yoff', '-qO-', `${port?.address}:${port?.host}/version`]),
-        files: await inside(copy.name, 'app', 'echo "$WORD, $(busybox cat /run/secrets/key), $(busybox cat /motd)"'),
+        files: await inside(
+          testStack.name,
+          'app',
+          'echo "$WORD, $(busybox cat /run/secrets/key), $(busybox cat /motd)"',
+        ),
         rows: await inside(
-          copy.name,
+          testStack.name,
           'db',
           '/usr/lib/postgresql/*/bin/psql -XAt -h db -U postgres -c "select name from orders"',
         ),
         services: services.trim().split('\n').sort(),
-        notes: copy.notes,
+        notes: testStack.notes,
       };
-      await taskOrg('try', '--rm', copy.name);
+      await taskOrg('try', '--rm', testStack.name);
       return { ...seen, files: seen.files.trim(), rows: seen.rows.trim().split('\n') };
     }
 
@@ -133,7 +137,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
     it('has the files and the services from before an edit', async () =>
       expect(await lookAt('--at', moments[0] ?? '')).toEqual(FIRST));
 
-    it('cannot be changed, joined or copied', async () => {
+    it('cannot be changed, joined or tried', async () => {
       const { name } = JSON.parse(await taskOrg('try', 'shop', '-d', '--format', 'json')) as TestStackView;
       for (const args of [
         ['compose', '-p', name, 'update'],
@@ -144,10 +148,10 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
       ])
         expect(await attempt(...args), args.join(' ')).toMatchObject({
           code: 1,
-          stderr: expect.stringContaining('isolated copy'),
+          stderr: expect.stringContaining('isolated test stack'),
         });
       expect((await attempt('try', 'shop-db')).stderr).toContain('task-org try shop');
-      expect((await attempt('try', name)).stderr).toContain('is itself a copy');
+      expect((await attempt('try', name)).stderr).toContain('is itself a test stack');
       await taskOrg('compose', '-p', name, 'down');
       expect(await taskOrg('try', '--format', 'json')).toBe('');
     });
@@ -160,7 +164,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
 
     it('works for a stack that is down, and leaves no secret behind', async () => {
       await compose('down');
-      // Two copies need the same removed secret, and the one that stored it first ends first.
+      // Two test stacks need the same removed secret, and the one that stored it first ends first.
       const { name } = JSON.parse(await taskOrg('try', 'shop', '-d', '--format', 'json')) as TestStackView;
       await taskOrg('try', 'shop', '-d');
       await taskOrg('try', '--rm', name);

@@ -19,7 +19,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { startRecorder, tracesOfTestStacks } from '#test/fixtures/test-stacks.ts';
 import { PROXY_IMAGES } from '#test/fixtures/wordpress-images.ts';
 
-// The services of a stack write to everything around them, and so do those of its copies. Every write has a tag, which the database,
+// The services of a stack write to everything around them, and so do those of its test stacks. Every write has a tag, which the database,
 // the servers and the folders record. The real stack runs on host 1, and host 3 is outside the cluster. The tests build on each other.
 
 const HOSTS = [1, 2];
@@ -34,7 +34,7 @@ const TUNNEL = 'cloudflare/cloudflared:1';
 const TRAEFIKS = { view: [8001, 8081], socket: [8002, 8082] } as const;
 const WRITERS = ['plain', 'hostnet', 'privileged'] as const;
 type Writer = (typeof WRITERS)[number];
-/** A privileged container needs every capability. Without this one, it is deployed but starts only in the copies. */
+/** A privileged container needs every capability. Without this one, it is deployed but starts only in the test stacks. */
 const REAL_WRITERS = WRITERS.filter((name) => name !== 'privileged' || hasCapability(CAP_SYS_RESOURCE));
 
 const IMAGES: ImageRecipes = {
@@ -42,11 +42,11 @@ const IMAGES: ImageRecipes = {
   ...CADDY_IMAGE,
   'writer:1': (root) => {
     install(root, [postgresProgram('psql'), requireTool('curl', 'curl')]);
-    // A copy on another machine runs without the host's folder.
+    // A test stack on another machine runs without the host's folder.
     mkdirSync(join(root, 'folder'));
     return ['CMD ["sleep", "100000"]'];
   },
-  // A copy has no labels of its own, but it does have those of its image.
+  // A test stack has no labels of its own, but it does have those of its image.
   'web:1': (root) => {
     install(root, []);
     writeFileSync(
@@ -126,7 +126,7 @@ const PROJECTS = {
 const PROGRAMS = ['traefik', 'curl', 'nft', 'conntrack'].map((name) => `program:${name}` as const);
 
 describe.skipIf(lacks('soak', 'lab', 'postgres', 'caddy', ...FUSE_SHARE, ...PROGRAMS))(
-  "a copy's isolation",
+  "a test stack's isolation",
   { timeout: 300_000 },
   () => {
     const prefix = 'toiso';
@@ -208,7 +208,7 @@ describe.skipIf(lacks('soak', 'lab', 'postgres', 'caddy', ...FUSE_SHARE, ...PROG
     const tagsIn = (text: string, author: string): string[] =>
       [...new Set(text.match(new RegExp(`w-${author}-\\w+-\\w+`, 'g')))].sort();
 
-    /** The author's tags that have arrived anywhere outside a copy. */
+    /** The author's tags that have arrived anywhere outside a test stack. */
     async function arrived(author: string): Promise<string[]> {
       const records = await Promise.all([
         sql('shop', 'select tag from writes'),
@@ -274,32 +274,34 @@ describe.skipIf(lacks('soak', 'lab', 'postgres', 'caddy', ...FUSE_SHARE, ...PROG
 
     describe.each(HOSTS)('on host %i', (host) => {
       const author = `copy${host}`;
-      let copy: TestStackView;
+      let testStack: TestStackView;
       let printed: string;
 
       it('leaves the tunnel out and names it, and takes privileges and the host network away', async () => {
         printed = await taskOrg(['try', 'shop', '--on', nodeName(host)]);
         report(printed);
         const { items } = await fleet.client(1).request<{ items: TestStackView[] }>('GET', '/v1/copies');
-        copy = items.find(({ node }) => node === nodeName(host)) ?? expect.unreachable('the copy is not listed');
-        for (const text of [printed, copy.notes.join('\n')]) expect(text).toMatch(/tunnel.*left out|left out.*tunnel/);
+        testStack =
+          items.find(({ node }) => node === nodeName(host)) ?? expect.unreachable('the test stack is not listed');
+        for (const text of [printed, testStack.notes.join('\n')])
+          expect(text).toMatch(/tunnel.*left out|left out.*tunnel/);
         const format = '{{.Name}} {{.HostConfig.Privileged}} {{.HostConfig.NetworkMode}}';
-        const listed = await shell(host, `docker inspect -f '${format}' $(docker ps -qf name=${copy.name})`);
+        const listed = await shell(host, `docker inspect -f '${format}' $(docker ps -qf name=${testStack.name})`);
         expect(listed.trim().split('\n')).toHaveLength(Object.keys(PROJECTS.shop.services).length - 1);
         expect(listed).not.toMatch(/tunnel| true | host$/m);
       });
 
       it('changes only its own database, and its own view of the share and the folder', async () => {
-        await writeEverywhere(copy.name, author, gatewayOf(await addressOf(`${copy.name}-db`)));
+        await writeEverywhere(testStack.name, author, gatewayOf(await addressOf(`${testStack.name}-db`)));
         expect(await arrived(author)).toEqual([]);
-        const own = tagsIn(await sql(copy.name, 'select tag from writes'), author);
+        const own = tagsIn(await sql(testStack.name, 'select tag from writes'), author);
         expect(own).toEqual(expect.arrayContaining([`w-${author}-plain-name`, `w-${author}-privileged-name`]));
         for (const name of WRITERS) {
           const files = `/share/w-${author}-${name}-share /folder/w-${author}-${name}-folder`;
-          expect(tagsIn(await inTask(`${copy.name}-${name}`, `cat ${files}`), author)).toHaveLength(2);
+          expect(tagsIn(await inTask(`${testStack.name}-${name}`, `cat ${files}`), author)).toHaveLength(2);
         }
         const read = await inTask(
-          `${copy.name}-plain`,
+          `${testStack.name}-plain`,
           'cat /share/song /folder/photo; busybox rm /share/song /folder/photo; true',
         );
         // Debian's rclone answers a request for an extended attribute with EIO, so no overlay can read its files.
@@ -310,14 +312,14 @@ describe.skipIf(lacks('soak', 'lab', 'postgres', 'caddy', ...FUSE_SHARE, ...PROG
       });
 
       it('gets no request from Traefik, the domain, the real port or the real stack', async () => {
-        // Each Traefik has read its provider again once it knows a container that is newer than the copy.
+        // Each Traefik has read its provider again once it knows a container that is newer than the test stack.
         const web = service('web:1', { networks: ['shared'], deploy: { mode: 'global' } });
         const probe = JSON.stringify({ services: { web }, networks: PROJECTS.shop.networks });
         await taskOrg(['compose', '-p', `probe${host}`, '-f', '-', 'up', '--wait'], probe);
         await expect.poll(async () => (await routes()).every((one) => one.includes(`probe${host}`)), WAIT).toBe(true);
-        const address = await addressOf(`${copy.name}-web`);
+        const address = await addressOf(`${testStack.name}-web`);
         for (const known of await routes()) {
-          expect(known).not.toContain(copy.name);
+          expect(known).not.toContain(testStack.name);
           expect(known).not.toContain(`//${address}:`);
         }
         await taskOrg(['compose', '-p', `probe${host}`, 'down']);
@@ -331,25 +333,28 @@ describe.skipIf(lacks('soak', 'lab', 'postgres', 'caddy', ...FUSE_SHARE, ...PROG
         ]);
         const [tag, requests] = [`w-visitor${host}-real-site`, '?[1-6]'];
         for (const args of entrances) await fromOutside(...args.slice(0, -1), `${args.at(-1)}/${tag}${requests}`);
-        const inside = ['web', `${copy.name}-web`, address].map((name) => `curl -s -m 2 http://${name}:8000/${tag} &`);
+        const inside = ['web', `${testStack.name}-web`, address].map(
+          (name) => `curl -s -m 2 http://${name}:8000/${tag} &`,
+        );
         await inTask('shop-plain', [...inside, 'wait'].join('\n'));
         expect(await arrived(`visitor${host}`)).toEqual([tag]);
 
-        const { host: port } = copy.ports.find(({ service }) => service === 'web') ?? expect.unreachable('no port');
+        const { host: port } =
+          testStack.ports.find(({ service }) => service === 'web') ?? expect.unreachable('no port');
         for (const one of HOSTS) await fromOutside(`http://${lab.address(one)}:${port}/w-visitor${host}-copy-lan`);
         const fromLoopback = (one: number, route: string) =>
           lab.exec(one, ['curl', '-s', '--noproxy', '*', `http://127.0.0.1:${port}/w-visitor${host}-copy-${route}`]);
         await fromLoopback(2, 'othermachine');
         await fromLoopback(1, 'port');
-        const seen = await inTask(`${copy.name}-web`, 'cat /tmp/requests');
+        const seen = await inTask(`${testStack.name}-web`, 'cat /tmp/requests');
         expect(tagsIn(seen, `visitor${host}`)).toEqual([`w-visitor${host}-copy-port`]);
       });
 
       it('ends without a trace, and without a late write', async () => {
-        const ports = copy.ports.map((port) => `${port.host}`);
+        const ports = testStack.ports.map((port) => `${port.host}`);
         const kinds = (await tracesOfTestStacks(lab, HOSTS, ports)).map((line) => line.split(' ')[0]);
         expect(kinds).toEqual(expect.arrayContaining(['container', 'mount', 'rule', 'port', 'file']));
-        await taskOrg(['try', '--rm', copy.name]);
+        await taskOrg(['try', '--rm', testStack.name]);
         await expect.poll(() => tracesOfTestStacks(lab, HOSTS, ports), WAIT).toEqual([]);
         expect(await arrived(author)).toEqual([]);
       });

@@ -11,8 +11,8 @@ import { importBusybox } from '#test/fixtures/images.ts';
 import { isPeerCommand } from '#test/fixtures/peer-processes.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
-// What a copy of a stack has on its machine, and that all of it goes however the copy ends. The real stacks run on the first host,
-// and the copies on the third.
+// What a test stack has on its machine, and that all of it goes however the test stack ends. The real stacks run on the first host,
+// and the test stacks on the third.
 
 const HOSTS = [1, 2, 3];
 const MACHINE = 3;
@@ -29,7 +29,7 @@ const service = (more: object, node = 'node1') => ({
 });
 
 describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrack'))(
-  'the machine of a copy',
+  'the machine of a test stack',
   { timeout: 300_000 },
   () => {
     const lab = createHostLab({
@@ -88,14 +88,14 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
         .flat()
         .filter((line) => /-copy-|stack-copies/.test(line));
 
-    async function expectAlbum(copy: string): Promise<void> {
-      expect(await inside(copy, 'web', 'cat /uploads/note /state/owner /site/index.html')).toBe(
+    async function expectAlbum(testStack: string): Promise<void> {
+      expect(await inside(testStack, 'web', 'cat /uploads/note /state/owner /site/index.html')).toBe(
         'note\nweb\nfrom the project',
       );
-      expect(await inside(copy, 'worker', 'cat /uploads/note /state/owner')).toBe('note\nworker');
-      expect(await inside(copy, 'worker', 'md5sum /photos/2024/1.jpg')).toBe(photoSum);
+      expect(await inside(testStack, 'worker', 'cat /uploads/note /state/owner')).toBe('note\nworker');
+      expect(await inside(testStack, 'worker', 'md5sum /photos/2024/1.jpg')).toBe(photoSum);
       expect(await onMachine('cat /proc/self/mountinfo')).toMatch(
-        new RegExp(`${copy}/data/volumes/\\S+photos .* overlay `),
+        new RegExp(`${testStack}/data/volumes/\\S+photos .* overlay `),
       );
     }
 
@@ -161,40 +161,42 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       await lab.down();
     });
 
-    it("starts a replicated group from its backup, keeps the copy's changes, and leaves nothing at its end", async () => {
-      const copy = await begin('album');
-      await expectAlbum(copy);
+    it("starts a replicated group from its backup, keeps the test stack's changes, and leaves nothing at its end", async () => {
+      const testStack = await begin('album');
+      await expectAlbum(testStack);
       await inside(
-        copy,
+        testStack,
         'worker',
         'echo changed > /uploads/note; rm /year/1.jpg; echo new > /photos/new; echo copy > /state/owner',
       );
-      await inside(copy, 'web', 'echo edited > /site/index.html');
-      await taskOrg('compose', '-p', copy, 'restart');
+      await inside(testStack, 'web', 'echo edited > /site/index.html');
+      await taskOrg('compose', '-p', testStack, 'restart');
       const changes = 'cat /uploads/note /photos/new /state/owner; ls /year';
       await expect
-        .poll(() => inside(copy, 'worker', changes), WAIT)
+        .poll(() => inside(testStack, 'worker', changes), WAIT)
         .toBe('changed\nnew\ncopy\n2.jpg\n3.jpg\n4.jpg\n5.jpg');
       expect(await inside('album', 'web', 'cat /uploads/note /site/index.html')).toBe('note\nfrom the project');
-      expect(await taskOrg('df')).toMatch(/node3 .* it deletes copies of stacks/);
+      expect(await taskOrg('df')).toMatch(/node3 .* it deletes test stacks/);
       expect(await inventory()).not.toEqual(before);
-      await taskOrg('try', '--rm', copy);
+      await taskOrg('try', '--rm', testStack);
       await expectNothingLeft();
     });
 
     it('starts a group without replication, and leaves nothing when it expires', async () => {
-      const copy = await begin('wiki', '--for', '15s');
-      expect(await inside(copy, 'editor', 'cat /pages/one')).toBe('page');
-      await expect.poll(() => taskOrg('events'), WAIT).toContain(`${copy} of stack wiki has ended`);
+      const testStack = await begin('wiki', '--for', '15s');
+      expect(await inside(testStack, 'editor', 'cat /pages/one')).toBe('page');
+      await expect.poll(() => taskOrg('events'), WAIT).toContain(`${testStack} of stack wiki has ended`);
       await expectNothingLeft();
     });
 
     it('gives host paths one private layer', async () => {
-      const copy = await begin('media');
-      await inside(copy, 'library', 'echo 2 > /media/films/two; rm /media/films/one');
-      expect(await inside(copy, 'player', 'ls /films; touch /films/three 2>&1; true')).toMatch(/^two\n.*Read-only/);
+      const testStack = await begin('media');
+      await inside(testStack, 'library', 'echo 2 > /media/films/two; rm /media/films/one');
+      expect(await inside(testStack, 'player', 'ls /films; touch /films/three 2>&1; true')).toMatch(
+        /^two\n.*Read-only/,
+      );
       expect(await inside('media', 'player', 'ls /films')).toBe('one');
-      await taskOrg('compose', '-p', copy, 'down');
+      await taskOrg('compose', '-p', testStack, 'down');
       await expectNothingLeft();
     });
 
@@ -224,22 +226,22 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       await expectNothingLeft();
     });
 
-    it('ends a copy that keeps writing before the disk is full', async () => {
-      const copy = await begin('album');
+    it('ends a test stack that keeps writing before the disk is full', async () => {
+      const testStack = await begin('album');
       const write = 'i=0; while dd if=/dev/zero of=/uploads/$i bs=1M count=20; do i=$((i+1)); sleep 0.1; done';
-      await inside(copy, 'web', write).catch(() => {});
+      await inside(testStack, 'web', write).catch(() => {});
       await expectNothingLeft();
       const events = await taskOrg('events');
-      expect(events).toContain(`${copy} of stack album has ended: node3 needs its disk space`);
+      expect(events).toContain(`${testStack} of stack album has ended: node3 needs its disk space`);
       expect(events).not.toContain('disk is full');
     });
 
     it('leaves nothing after its machine was drained', async () => {
-      const copy = await begin('album');
+      const testStack = await begin('album');
       await taskOrg('node', 'drain', '--detach', 'node3');
       await expect
         .poll(() => taskOrg('events'), WAIT)
-        .toContain(`${copy} of stack album has ended: node3 is being drained`);
+        .toContain(`${testStack} of stack album has ended: node3 is being drained`);
       await taskOrg('node', 'undrain', 'node3');
       await expectNothingLeft();
     });
@@ -258,7 +260,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
       await expectNothingLeft();
     });
 
-    it('has no data of the copy while its peer is stopped', async () => {
+    it('has no data of the test stack while its peer is stopped', async () => {
       await begin('album');
       signalPeer((words) => isPeerCommand(words) && !isAgentCommand(words), 'SIGTERM');
       await expect.poll(peerPids, WAIT).toEqual([]);

@@ -11,7 +11,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { REGISTRY_NEEDS, Registry } from '#test/fixtures/registry.ts';
 import { shopProject, shopVersions } from '#test/fixtures/shop-versions.ts';
 
-// What the other commands make of a copy, and a copy from an off-site snapshot of a stack that the cluster no longer has.
+// What the other commands make of a test stack, and a test stack from an off-site snapshot of a stack that the cluster no longer has.
 // The tests build on each other.
 
 const HOSTS = [1, 2];
@@ -20,7 +20,7 @@ const SUBNET = '10.171.137.0/24';
 const WAIT = { timeout: 60_000, interval: 200 };
 
 describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
-  'a copy among the rest',
+  'a test stack among the rest',
   { timeout: 200_000 },
   () => {
     const engineArgs = ['--insecure-registry', SUBNET];
@@ -73,7 +73,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
       await taskOrg('backup', 'now', '--stack', 'shop');
     }
 
-    /** The files in the peers' logs and telemetry that name the copy. */
+    /** The files in the peers' logs and telemetry that name the test stack. */
     async function traces(name: string): Promise<string> {
       const search = ['grep', '-rls', name, `${home}/task-org/logs`, `${home}/task-org/telemetry`];
       return (await Promise.all(HOSTS.map(async (host) => (await lab.exec(host, search)).stdout))).join('');
@@ -98,8 +98,8 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
 
     it("takes Compose's commands in the real project's folder, and leaves no logs and nothing in the trash", async () => {
       const { name } = await begin();
-      expect(await taskOrg('compose', 'ls')).toMatch(new RegExp(`COPY OF[^]*${name} .* shop `));
-      expect((await attempt('status')).stdout).toContain(`Copies    ${name} of shop`);
+      expect(await taskOrg('compose', 'ls')).toMatch(new RegExp(`TEST STACK OF[^]*${name} .* shop `));
+      expect((await attempt('status')).stdout).toContain(`Trying    test stack ${name} of shop`);
       expect(await attempt('status', '--format', 'json').then(({ stdout }) => JSON.parse(stdout).tasks)).toEqual({
         running: 2,
       });
@@ -112,9 +112,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
       expect(await inside(name, 'app', 'busybox cat /motd')).toBe('old motd');
       await lab.run(1, ['mkdir', `${home}/live`]);
       await taskOrg('allow', 'add', `${home}/live`);
-      expect((await attempt('volume', 'mount', `${name}-app:/motd`, `${home}/live`)).stderr).toContain(
-        'temporary copy',
-      );
+      expect((await attempt('volume', 'mount', `${name}-app:/motd`, `${home}/live`)).stderr).toContain('test stack');
       await expect.poll(() => traces(name), WAIT).not.toBe('');
       expect(await attempt('compose', '-p', name, 'down', '-v')).toMatchObject({ code: 0, stderr: '' });
       expect(await taskOrg('try', '--format', 'json')).toBe('');

@@ -11,7 +11,7 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { REGISTRY_NEEDS } from '#test/fixtures/registry.ts';
 import { shopProject, shopVersions } from '#test/fixtures/shop-versions.ts';
 
-// Updates of a shop with PostgreSQL that are tried on a copy first, or that wait for a minimum age. A client outside the cluster
+// Updates of a shop with PostgreSQL that are tried on a test stack first, or that wait for a minimum age. A client outside the cluster
 // writes throughout, and the data is judged by its record.
 
 const WAIT = { timeout: 180_000, interval: 200 };
@@ -33,7 +33,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
     const lines = (): string[] => readFileSync(client.logFile, 'utf8').split('\n').slice(0, -1);
     const latest = async (stack = 'shop') =>
       (await home.cluster.fleet.request<UpdatesView>('GET', `/v1/stacks/${stack}/updates`)).items[0];
-    async function copies(): Promise<string[]> {
+    async function testStacks(): Promise<string[]> {
       const lists = home.hosts.map((host) => home.lab.run(host, ['docker', 'ps', '-a', '--format', '{{.Names}}']));
       return (await Promise.all(lists)).join('').match(/.*-copy-.*/g) ?? [];
     }
@@ -73,10 +73,10 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       expect(await home.get(8080, 'version')).toBe(working);
     }
 
-    /** No write fails during `work`, no container of the shop is replaced, and no copy is left. */
+    /** No write fails during `work`, no container of the shop is replaced, and no test stack is left. */
     async function undisturbed(work: () => Promise<void>): Promise<void> {
       await expectEveryRow();
-      await expect.poll(copies, WAIT).toEqual([]);
+      await expect.poll(testStacks, WAIT).toEqual([]);
       const [before, first] = [await containers(), lines().length];
       expect(before).toHaveLength(2);
       await work();
@@ -85,7 +85,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       expect(answers.filter((line) => !line.startsWith('ok '))).toEqual([]);
       const longestMs = Math.max(...answers.map((line) => Number(line.split(' ')[3]))) + CLIENT_PAUSE_MS;
       report(`${answers.length} writes; the longest silence on one address was ${longestMs} ms`);
-      await expect.poll(copies, WAIT).toEqual([]);
+      await expect.poll(testStacks, WAIT).toEqual([]);
       expect(await containers()).toEqual(before);
     }
 
@@ -117,16 +117,16 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
     });
     afterAll(() => home?.down());
 
-    it('of images catches a failing migration on the copy, and keeps its logs', () =>
+    it('of images catches a failing migration on the test stack, and keeps its logs', () =>
       undisturbed(async () => {
         await push('migrating');
         const { code, text } = await run('compose update --try --wait-timeout 40s');
         expect({ code, text }).toEqual({
           code: 1,
-          text: expect.stringMatching(/failed its trial on a copy: app: .*task-org try shop --logs/),
+          text: expect.stringMatching(/failed its trial on a test stack: app: .*task-org try shop --logs/),
         });
         expect(await latest()).toMatchObject({ state: 'skipped', trial: { outcome: 'failed', service: 'app' } });
-        // The copy had the real table, and its second start found the column renamed.
+        // The test stack had the real table, and its second start found the column renamed.
         expect((await run('try shop --logs')).text).toContain('column "name" does not exist');
         expect(await home.must('up --wait', SHOP)).toContain('shop-app unchanged');
         expect((await run('compose update --try')).text).toContain('has failed or was undone before');
@@ -142,7 +142,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       await expectEveryRow();
     });
 
-    it('of files gives the copy the new secret and the new bind', async () => {
+    it('of files gives the test stack the new secret and the new bind', async () => {
       const edit = (secret: string) => ({
         ...shopFiles(
           {
@@ -232,20 +232,20 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       report(`the update completed ${Math.round((Date.now() - cutAt) / 1000)} s after the master had lost power`);
       await home.powerOn(master);
       await expectEveryRow();
-      await expect.poll(copies, WAIT).toEqual([]);
+      await expect.poll(testStacks, WAIT).toEqual([]);
     });
 
     it('of images ends its trial when it is cancelled', () =>
       undisturbed(async () => {
         await push('migrating');
         await home.must('compose update --try --detach', SHOP);
-        await expect.poll(copies, WAIT).not.toEqual([]);
+        await expect.poll(testStacks, WAIT).not.toEqual([]);
         await home.must('operation cancel update:shop');
         const { state, trial } = (await latest()) ?? {};
         expect([state, trial]).toEqual(['skipped', undefined]);
       }));
 
-    it('from git fails a commit on the copy, and ends a trial for a newer commit', async () => {
+    it('from git fails a commit on the test stack, and ends a trial for a newer commit', async () => {
       const commit = async (kind: 'good' | 'crashing' | 'migrating', more: object = {}) => {
         const version = await push(kind, kind);
         return { version, id: home.server.push(kind, shopFiles({ image: `${home.address}/app:${kind}`, ...more })) };
@@ -255,14 +255,14 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       home.server.push('Add the shop', shopFiles());
       await home.must(`git add home ${url} --path stacks/* --monitor 2s --interval 2s`, '', ...flags);
       await home.must('git sync');
-      expect((await run('git policy shop --try')).text).toContain('after a trial on a copy');
+      expect((await run('git policy shop --try')).text).toContain('after a trial on a test stack');
       await undisturbed(async () => {
         await commit('migrating');
-        await expect.poll(copies, WAIT).not.toEqual([]);
+        await expect.poll(testStacks, WAIT).not.toEqual([]);
         const { id } = await commit('crashing', { restart: 'no' });
         await expect.poll(() => home.link('shop'), WAIT).toMatchObject({ state: 'failed', latest: { id } });
         expect((await run('git show shop')).text).toMatch(
-          /failed its trial on a copy: app: .*task-org try shop --logs/,
+          /failed its trial on a test stack: app: .*task-org try shop --logs/,
         );
         expect(await home.must('events')).toContain('"migrating" was postponed: a newer commit has arrived');
       });

@@ -30,7 +30,7 @@ export async function withOpened<T>(path: string, work: (opened: string) => Prom
 
 /** The real path of `subPath` in a volume's directory; created as a directory if missing. Links may not lead outside. */
 export async function resolveSubPath(volume: string, subPath = ''): Promise<string> {
-  // No call here may block the event loop: the volume of a stack's copy can be a mount that waits for this process.
+  // No call here may block the event loop: the volume of a test stack can be a mount that waits for this process.
   const root = await realpath(volume);
   let path = root;
   for (const name of subPath.split('/').filter(Boolean)) {

@@ -5,7 +5,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 // The CPU, memory and disk limits of a container's HostConfig.
 
 const NANO = 1e9;
-/** On a busy machine, a container of a stack's copy gets an eighth of what a real one does. */
+/** On a busy machine, a container of a test stack gets an eighth of what a real one does. */
 const TEST_STACK_CPU_SHARES = 128;
 /** The engine refuses a lower soft limit. */
 const MIN_RESERVATION_BYTES = 6 * 1024 ** 2;

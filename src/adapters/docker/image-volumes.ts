@@ -123,7 +123,7 @@ export class ImageVolumes {
   /** A member's volume in its group's data. It begins as a copy of the engine's volume, which is not used afterwards. */
   async #inGroup(replica: DesiredReplica, name: string, signal: AbortSignal): Promise<string | undefined> {
     if (replica.memberRoot === undefined) return undefined;
-    // A copy of a stack has the folders of the real members.
+    // A test stack has the folders of the real members.
     const member = replica.spec.copyOf?.task ?? replica.spec.name;
     const directory = join(replica.memberRoot, dataSetOf(member, replica.slot), name);
     const findInEngine = async (): Promise<string | undefined> => {

@@ -216,7 +216,7 @@ export function judge(expected: ExpectationDocument, evidence: Evidence, times: 
   time('recovery p99', expected.recoveryP99Ms, percentile(elapsed, 99));
   time('recovery max', expected.recoveryMaxMs, percentile(elapsed, 100));
   time('settled after the last fault', expected.settledWithinMs, evidence.settledMs ?? Number.POSITIVE_INFINITY);
-  if (expected.noHealthyMoved) count('copies moved off healthy machines', 0, moved);
+  if (expected.noHealthyMoved) count('replicas moved off healthy machines', 0, moved);
   if (expected.unchanged) count('slots changed (node, generation or start)', 0, changed);
   if (expected.peersAlive !== undefined)
     findings.push({

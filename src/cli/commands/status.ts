@@ -32,7 +32,7 @@ interface Status {
   readonly reboot?: string;
   /** One line for each stack whose images are being updated. */
   readonly updates?: readonly string[];
-  /** The temporary copies of stacks. Their tasks are counted nowhere else. */
+  /** The test stacks, under the name that the JSON has. Their tasks are counted nowhere else. */
   readonly copies?: readonly RunningTestStack[];
   /** When each stack that has had a check, or has a schedule, last started from its backups. */
   readonly checks?: readonly StackCheckView[];
@@ -136,20 +136,20 @@ function describeCheck({ stack, passedAt, last }: StackCheckView, now: number): 
 }
 
 /** The checks that need attention come first, and then those whose last pass is oldest. */
-export function testStackLines({ checks = [], copies = [] }: Status, now: number): string[] {
+export function testStackLines({ checks = [], copies: testStacks = [] }: Status, now: number): string[] {
   const rank = ({ last, passedAt = 0 }: StackCheckView): number => (last && last.outcome !== 'passed' ? -1 : passedAt);
   const checked = checks.toSorted((a, b) => rank(a) - rank(b)).map((check) => describeCheck(check, now));
-  const running = copies.map(({ name, stack, purpose, node, expiresAt }) => {
+  const running = testStacks.map(({ name, stack, purpose, node, expiresAt }) => {
     if (purpose !== 'look')
-      return `${name} of ${stack}, on ${node}, for ${purpose === 'check' ? 'a check' : "an update's trial"}`;
+      return `test stack ${name} of ${stack}, on ${node}, for ${purpose === 'check' ? 'a check' : "an update's trial"}`;
     const minutes = Math.max(1, Math.ceil((expiresAt - now) / 60_000));
-    return `${name} of ${stack}, on ${node}, ends within ${formatDuration(minutes * 60_000)}`;
+    return `test stack ${name} of ${stack}, on ${node}, ends within ${formatDuration(minutes * 60_000)}`;
   });
   const titled = (title: string, lines: readonly string[]): string[] =>
     lines.map((line, i) => `${(i === 0 ? title : '').padEnd(10)}${line}`);
   return [
     ...titled('Checks', shortLines(checked, MAX_CHECKS, ': task-org status --format json')),
-    ...titled('Copies', shortLines(running, MAX_STACKS, ': task-org try')),
+    ...titled('Trying', shortLines(running, MAX_STACKS, ': task-org try')),
   ];
 }
 

@@ -73,7 +73,7 @@ export function withHostPaths(
   };
   return requests.map((plain) => {
     if (plain.spec.binds === undefined) return plain;
-    // A temporary copy has its machine already, and gets whatever that has at these paths.
+    // A test stack has its machine already, and gets whatever that has at these paths.
     if (isInTestStack(plain.spec)) return { ...plain, pathProblems: new Map() };
     const machines = pathReports(view, isAlive, granteeOf(plain.spec));
     const users = usersOf(plain.spec);

@@ -223,8 +223,8 @@ function scaledAwayOn({ master, ctx, now }: Pass, task: TaskRecord, { slot }: Sl
     fact.slot === slot &&
     fact.generation.provisional === undefined &&
     (fact.state === 'running' || fact.state === 'stopping');
-  for (const [node, { copies }] of ctx.facts)
-    if (copies.some(isStopping) && master.condition(ctx, node, now).kind === 'ok') return node;
+  for (const [node, { copies: replicas }] of ctx.facts)
+    if (replicas.some(isStopping) && master.condition(ctx, node, now).kind === 'ok') return node;
   return undefined;
 }
 

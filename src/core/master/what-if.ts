@@ -261,7 +261,7 @@ export function couldGoOn(
   return place(requests, [candidate], { imagesElsewhere: group.map(({ spec }) => spec.image) }).every(({ ok }) => ok);
 }
 
-/** Leaves out temporary copies, which end with their machine. */
+/** Leaves out test stacks, which end with their machine. */
 export function runningOn(state: ClusterState, node: NodeId): TaskSlot[] {
   const found: TaskSlot[] = [];
   for (const { taskId, slot } of state.assignments.get(node)?.values() ?? []) {

@@ -49,13 +49,13 @@ function differences(
 
 function changedBy(
   { changedCopies, removedCopies }: FactsDelta,
-  copies: readonly ReplicaFact[],
+  replicas: readonly ReplicaFact[],
 ): readonly ReplicaFact[] {
-  if (changedCopies.length === 0 && removedCopies.length === 0) return copies;
+  if (changedCopies.length === 0 && removedCopies.length === 0) return replicas;
   const removed = new Set(removedCopies);
   const changed = new Map(changedCopies.map((replica) => [replicaKey(replica), replica]));
   const after: ReplicaFact[] = [];
-  for (const replica of copies) {
+  for (const replica of replicas) {
     const key = replicaKey(replica);
     if (removed.has(key)) continue;
     after.push(changed.get(key) ?? replica);
@@ -96,23 +96,23 @@ export function createFactsStore(self: NodeId, startIncarnation: Incarnation, fi
   /** The last version that was sent to all peers. */
   let lastSentVersion = firstVersion;
   /** Adopted replicas can be reported before the first head. */
-  let copies: readonly ReplicaFact[] = [];
+  let replicas: readonly ReplicaFact[] = [];
 
   const updateOwn: FactsStore['updateOwn'] = (change) => {
     const before = all.get(self);
     const head = change.head ?? before;
-    copies = change.copies ?? copies;
+    replicas = change.copies ?? replicas;
     if (!head) return [];
-    const { changed, removed } = differences(before?.copies ?? [], copies);
+    const { changed, removed } = differences(before?.copies ?? [], replicas);
     if (!change.head && changed.length === 0 && removed.length === 0) return [];
     const parts = Math.max(1, Math.ceil(Math.max(changed.length, removed.length) / REPLICAS_PER_DELTA));
     const first = version;
     const base = lastSentVersion;
     version += parts;
     if (change.quiet !== true) lastSentVersion = version;
-    const facts: NodeFacts = { ...head, nodeId: self, incarnation, version, copies };
+    const facts: NodeFacts = { ...head, nodeId: self, incarnation, version, copies: replicas };
     all.set(self, facts);
-    const { copies: _copies, ...rest } = facts;
+    const { copies: _replicas, ...rest } = facts;
     return Array.from({ length: parts }, (_, i) => ({
       nodeId: self,
       incarnation,

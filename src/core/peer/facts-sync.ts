@@ -146,7 +146,7 @@ export function createFactsSync(
   }
 
   /** The stored replicas of the peer that the message describes. */
-  function copiesOf(message: FactsMessage): readonly ReplicaFact[] | undefined {
+  function replicasOf(message: FactsMessage): readonly ReplicaFact[] | undefined {
     if (message.type === 'facts-full') return store.all.get(message.facts.nodeId)?.copies;
     return message.type === 'facts-delta' ? store.all.get(message.delta.nodeId)?.copies : undefined;
   }
@@ -197,11 +197,11 @@ export function createFactsSync(
     },
     tellLeader,
     receive: (from, message, canReply) => {
-      const before = copiesOf(message);
+      const before = replicasOf(message);
       const { changed, replies } = store.receive(message, deps.allowed);
       for (const reply of canReply ? replies : []) factsTo(ctx, from, reply);
       for (const id of changed) heard.set(id, ctx.now());
-      if (copiesOf(message) !== before) ctx.emit({ type: 'notify', notice: { type: 'remote-replicas-changed' } });
+      if (replicasOf(message) !== before) ctx.emit({ type: 'notify', notice: { type: 'remote-replicas-changed' } });
       return changed;
     },
     forget: () => {

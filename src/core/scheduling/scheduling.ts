@@ -168,7 +168,7 @@ export function reserve(
   { spec, taskId, measured }: Pick<PlacementRequest, 'spec' | 'taskId' | 'measured'>,
 ): void {
   for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
-  // The room of a temporary copy counts as free, so that it changes no placement. The copy ends when its room is needed.
+  // The room of a test stack counts as free, so that it changes no placement. It ends when its room is needed.
   if (isInTestStack(spec)) return;
   if (measured !== undefined) used.measured = addNeeds(used.measured ?? NO_NEED, measured);
   used.cpus += reserved(spec).cpus;

@@ -4,7 +4,7 @@ import { type Ledger, marginOf, reserveFor, roomFor, type Use } from './ledger.t
 
 /** What gives way, first to last. */
 export const GIVE_WAY_ORDER = [
-  /** A temporary copy of a stack. */
+  /** A test stack, under the name that the API has. */
   'stack-copy',
   'standby',
   'unused-image',

@@ -67,7 +67,7 @@ export const hasQueuedStarts = ({
 }: {
   readonly facts: Facts;
   isAlive(node: NodeId): boolean;
-}): boolean => [...facts].some(([node, { copies }]) => isAlive(node) && copies.some(isQueued));
+}): boolean => [...facts].some(([node, { copies: replicas }]) => isAlive(node) && replicas.some(isQueued));
 
 /** When the replicas that wait for their turn on a machine will be ready, counting those that are starting there. */
 export function queueTimes(state: ClusterState, facts: Facts, node: NodeId): Map<string, number> {

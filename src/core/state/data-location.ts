@@ -59,7 +59,7 @@ export function dataLocation(
   slot: SlotRecord | undefined = task.slots[0],
 ): DataLocation {
   const { name, group, backup, volumes } = task.spec;
-  // The data of a temporary copy is meant to be lost.
+  // The data of a test stack is meant to be lost.
   if (isInTestStack(task.spec)) return NO_DATA;
   if (backup !== undefined) {
     const stored = dataSetLocation(state, dataSetOf(name, slot?.slot ?? 0));

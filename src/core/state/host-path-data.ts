@@ -46,7 +46,7 @@ function machineOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): Nod
   return node !== undefined && state.peers.has(node) ? node : undefined;
 }
 
-/** The paths that the slots may have written, each once. A temporary copy writes only to a private view of them. */
+/** The paths that the slots may have written, each once. A test stack writes only to a private view of them. */
 export function hostPathUses(state: ClusterState, task: TaskRecord, slots = task.slots): HostPathUse[] {
   const paths = new Set(writtenDataBinds(task.spec).map(({ source }) => source));
   if (paths.size === 0 || isInTestStack(task.spec) || task.spec.managed) return [];

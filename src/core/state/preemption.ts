@@ -16,7 +16,7 @@ export const PREEMPTION_VERSION = 9;
 
 /** Puts every job below every service: priorities run from -1000 to 1000. */
 const JOB_OFFSET = 2001;
-/** Below every job, so a temporary copy of a stack is placed and started last, and evicts nothing. */
+/** Below every job, so a test stack is placed and started last, and evicts nothing. */
 export const TEST_STACK_PRIORITY = -2 * JOB_OFFSET;
 
 type Assign = Pick<Extract<Command, { type: 'slot.assign' }>, 'evicts' | 'node' | 'slot'>;

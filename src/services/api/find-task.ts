@@ -17,7 +17,7 @@ const CONTAINER_ID = /^[0-9a-f]{12,64}$/;
 
 function taskOfContainer(peer: Source, id: string): TaskRecord | undefined {
   if (!CONTAINER_ID.test(id)) return undefined;
-  const replicas = [...(peer.facts?.().values() ?? [])].flatMap(({ copies }) => copies);
+  const replicas = [...(peer.facts?.().values() ?? [])].flatMap((facts) => facts.copies);
   const replica = replicas.find(({ handle }) => handle.startsWith(id));
   return replica && peer.state().tasks.get(replica.taskId);
 }

@@ -26,7 +26,7 @@ export const PROBLEM_FIELDS = {
     }),
   ),
   stackCopies: Type.Optional(
-    Type.Array(RunningTestStack, { description: 'the temporary copies; absent if there are none' }),
+    Type.Array(RunningTestStack, { description: 'the test stacks; absent if there are none' }),
   ),
   stackChecks: Type.Optional(
     Type.Array(StackCheckView, { description: 'of the stacks that have a check or a schedule' }),

@@ -1,7 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import type { EndCause, MoveCause, ReplicaCause } from '#model/cause.ts';
 import { LastOutput } from '#model/last-output.ts';
-import { OffsiteCopyView } from '#model/offsite-views.ts';
+import { OffsiteCoverageView } from '#model/offsite-views.ts';
 import { OUTAGE_PHASES } from '#model/outage.ts';
 import { Slowness } from '#model/slowness.ts';
 import {
@@ -198,7 +198,7 @@ export const TaskView = Type.Object({
   ...MACHINE_LOSS_FIELDS,
   noDataYet: Type.Optional(Type.Boolean({ description: 'it has never run, so its volumes hold nothing' })),
   ...SHARE_FIELDS,
-  offsite: Type.Optional(OffsiteCopyView),
+  offsite: Type.Optional(OffsiteCoverageView),
   backInMs: Type.Optional(
     Type.Number({
       description:

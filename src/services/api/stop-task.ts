@@ -82,8 +82,8 @@ export async function untilGone(
   const left = () =>
     [...peer.facts()]
       .filter(([node]) => node === peer.self || mayAnswer(peer.members().get(node)?.status))
-      .flatMap(([node, { copies }]) =>
-        copies.flatMap(({ taskId, slot, state }) =>
+      .flatMap(([node, { copies: replicas }]) =>
+        replicas.flatMap(({ taskId, slot, state }) =>
           taskId === task.id && state !== 'finished' && state !== 'failed'
             ? { node, set: dataSetOf(task.spec.name, slot) }
             : [],

@@ -67,8 +67,8 @@ const ExecRequest = Compile(
 );
 
 const checkStats = checker(Type.Array(Type.Object({ copyId: Type.String({ maxLength: 256 }), ...USAGE })));
-const encodeRequest = (copyId: ReplicaId, runtime: string, options: LogOptions | ExecOptions): Uint8Array =>
-  encode({ copyId, runtime, options: { ...options } });
+const encodeRequest = (replicaId: ReplicaId, runtime: string, options: LogOptions | ExecOptions): Uint8Array =>
+  encode({ copyId: replicaId, runtime, options: { ...options } });
 /** Undefined fits no request. */
 const read = (payload: Uint8Array): unknown => {
   const decoded = decodeCbor(payload, LIMITS.rpcFrameBytes);

@@ -4,7 +4,7 @@ import { within } from '#model/databases.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import { type Entry, entriesOf, firstPathOf, piecesOf, splitPath } from '../snapshots/index-reader.ts';
-import { bytesOf, endsLeaf, pieceNumbers, rowWeight, withBranches } from '../snapshots/index-writer.ts';
+import { bytesOf, endsLeaf, pieceNumbers, rowWeight, withInnerNodes } from '../snapshots/index-writer.ts';
 import { digestsOf, encodeIndex, type Part, PIECE_SLOTS, ROW_KINDS, type Row } from '../snapshots/snapshot-format.ts';
 import { MAX_FILES } from '../snapshots/tree.ts';
 import { endOf, isInside, keyOf, pathIn, relinker, type SnapshotReader } from './snapshot-reader.ts';
@@ -54,7 +54,7 @@ class PartWriter {
 
   async end(name: string, leftOut: number): Promise<Part> {
     if (!this.isBetweenLeaves) await this.#endLeaf();
-    return { name, ...withBranches(this.leaves, (bytes) => this.#put(bytes)), leftOut };
+    return { name, ...withInnerNodes(this.leaves, (bytes) => this.#put(bytes)), leftOut };
   }
 
   root(parts: Part[], { files, sizeBytes }: DataSize): ChunkId {

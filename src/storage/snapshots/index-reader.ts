@@ -21,7 +21,7 @@ import { MAX_FILES } from './tree.ts';
 // Reads and validates a snapshot's index. Every path stays inside its part, occurs once and follows its directory, and a file's
 // pieces add up to its size.
 
-/** Without a limit, a few branches that list the same children many times could describe a practically endless tree. */
+/** Without a limit, a few inner nodes that list the same children many times could describe a practically endless tree. */
 export const MAX_INDEX_CHUNKS = 1_000_000;
 
 export interface Entry {

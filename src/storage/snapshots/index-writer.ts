@@ -23,12 +23,12 @@ const LEAF_MAY_END = 8 * 1024;
 const LEAF_ENDS = 256 * 1024;
 const ROW_WEIGHT = 64;
 const PIECE_WEIGHT = 44;
-/** One name in LEAF_ODDS ends a leaf, and one digest in BRANCH_ODDS ends a branch. */
+/** One name in LEAF_ODDS ends a leaf, and one digest in INNER_ODDS ends an inner node. */
 const LEAF_ODDS = 64;
-const BRANCH_ODDS = 128;
-/** The root lists at most this many index chunks of a part. More get another level of branches. */
+const INNER_ODDS = 128;
+/** The root lists at most this many index chunks of a part. More get another level of inner nodes. */
 const BELOW_ROOT = 256;
-const BRANCH_ENDS = 1024;
+const INNER_ENDS = 1024;
 
 const EMPTY = new Uint8Array(0);
 export const bytesOf = (text: string): Uint8Array =>
@@ -84,7 +84,7 @@ export class IndexWriter {
       this.#files += files;
       this.#sizeBytes += sizeBytes;
       if (name === 'memory' && files > 0) memory = { files, sizeBytes };
-      const { level, below } = withBranches(
+      const { level, below } = withInnerNodes(
         segments.flatMap(({ leaves }) => leaves.map(([id]) => id)),
         this.#store,
       );
@@ -129,12 +129,12 @@ export class IndexWriter {
   }
 }
 
-function branches(below: readonly ChunkId[], store: (bytes: Uint8Array) => ChunkId): ChunkId[] {
+function innerNodes(below: readonly ChunkId[], store: (bytes: Uint8Array) => ChunkId): ChunkId[] {
   const made: ChunkId[] = [];
   let group: ChunkId[] = [];
   for (const [i, id] of below.entries()) {
     group.push(id);
-    const ends = (chunkDigest(id)[0] as number) % BRANCH_ODDS === 0 || group.length === BRANCH_ENDS;
+    const ends = (chunkDigest(id)[0] as number) % INNER_ODDS === 0 || group.length === INNER_ENDS;
     if (!ends && i < below.length - 1) continue;
     made.push(store(encodeIndex('branch', { below: digestsOf(group) })));
     group = [];
@@ -142,13 +142,13 @@ function branches(below: readonly ChunkId[], store: (bytes: Uint8Array) => Chunk
   return made;
 }
 
-/** Adds levels of branches above a part's leaves, until the root can list the top level. */
-export function withBranches(
+/** Adds levels of inner nodes above a part's leaves, until the root can list the top level. */
+export function withInnerNodes(
   leaves: readonly ChunkId[],
   store: (bytes: Uint8Array) => ChunkId,
 ): Pick<Part, 'level' | 'below'> {
   let [below, level] = [leaves, 0];
-  for (; below.length > BELOW_ROOT; level++) below = branches(below, store);
+  for (; below.length > BELOW_ROOT; level++) below = innerNodes(below, store);
   return { level, below: digestsOf(below) };
 }
 

@@ -69,9 +69,9 @@ export function* indexChunksOf(
 const contentsOf = (chunks: ChunkLoader, leaf: ChunkId): ChunkId[] =>
   idsOf(decodeIndex('leaf', chunks.load(leaf), leaf).chunks);
 
-/** The index chunks of one level: the children of the branches `above`, and the top chunks of parts that start at this level. */
+/** The index chunks of one level: the children of the inner nodes `above`, and the top chunks of parts that start at this level. */
 const indexAt = (chunks: ChunkLoader, root: Root, level: number, above: readonly ChunkId[]): ChunkId[] => [
-  ...above.flatMap((branch) => idsOf(decodeIndex('branch', chunks.load(branch), branch).below)),
+  ...above.flatMap((id) => idsOf(decodeIndex('branch', chunks.load(id), id).below)),
   ...root.parts.filter((p) => p.level === level).flatMap((p) => idsOf(p.below)),
 ];
 

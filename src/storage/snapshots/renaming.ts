@@ -3,7 +3,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type { RenamedTree, TreeRenaming } from '#ports/data-trees.ts';
 import { leavesOf, readRoot } from './index-reader.ts';
-import { withBranches } from './index-writer.ts';
+import { withInnerNodes } from './index-writer.ts';
 import { decodeIndex, encodeIndex, ROW_KINDS, type Row } from './snapshot-format.ts';
 
 /** Every name at the top has the prefix, so the order of the rows stays right. */
@@ -47,7 +47,7 @@ export function renameTrees(chunks: ChunkFiles, { roots, parts, folders }: TreeR
       if (part.name !== folders.part) return { ...part, name: parts.get(part.name) ?? part.name };
       const own = [...leavesOf(chunks, part)].map(renameLeaf);
       for (const leaf of own) added.push(leaf);
-      return { ...part, ...withBranches(own, store) };
+      return { ...part, ...withInnerNodes(own, store) };
     });
     if (new Set(renamed.map(({ name }) => name)).size < renamed.length)
       throw new TaskOrgError('refused', `two volumes of the backup ${id} would get the same name`);

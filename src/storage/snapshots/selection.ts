@@ -2,7 +2,7 @@ import type { ChunkId } from '#model/backups.ts';
 import { printable } from '#model/file-names.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import { leavesOf, readRoot } from './index-reader.ts';
-import { withBranches } from './index-writer.ts';
+import { withInnerNodes } from './index-writer.ts';
 import { decodeIndex, encodeIndex, PIECE, PIECE_SLOTS, ROW_KINDS, type Row } from './snapshot-format.ts';
 import { textOf } from './system-calls.ts';
 
@@ -35,7 +35,7 @@ export function select(chunks: ChunkFiles, root: ChunkId, paths: readonly string
       const listed = used.flatMap((n) => leaf.chunks.slice(n - 1, n));
       return kept.length === 0 ? [] : store(encodeIndex('leaf', { chunks: listed, rows: kept }));
     });
-    return { ...part, ...withBranches(leaves, store) };
+    return { ...part, ...withInnerNodes(leaves, store) };
   });
   const outside = linked.filter((path) => !isInside(path));
   if (outside.length > 0) return select(chunks, root, [...paths, ...outside]);

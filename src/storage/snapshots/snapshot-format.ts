@@ -6,7 +6,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { Bytes, Closed, checker, Str, Whole } from '#model/record-schemas.ts';
 
-// A snapshot's index chunks are dag-cbor of [version, kind, value]. The root lists the parts; below each part are branches, then
+// A snapshot's index chunks are dag-cbor of [version, kind, value]. The root lists the parts; below each part are inner nodes, then
 // leaves whose rows describe files. Leaf boundaries depend on the names, so snapshots share the leaves of unchanged files.
 //
 // Any holder of the data key could have written an index chunk. Every field is therefore validated on reading, and
@@ -19,7 +19,7 @@ export const MAX_PARTS = 512;
 export const MAX_PARTS_BEFORE_V11 = 64;
 /** Children of one index chunk. At 32 bytes each, they fit easily into a chunk. */
 const MAX_BELOW = 8192;
-/** With a hundred children per branch, this allows more files than any disk holds. */
+/** With a hundred children per inner node, this allows more files than any disk holds. */
 export const MAX_LEVELS = 8;
 /** Limits on the rows of a leaf, the pieces of a row, and the chunks that a leaf refers to. */
 export const MAX_ROWS = 4096;
@@ -50,7 +50,8 @@ const Root = Closed({
   files: Whole(),
   sizeBytes: Whole(),
 });
-const Branch = Closed({ below: Below });
+/** Its stored kind is `branch`. */
+const InnerNode = Closed({ below: Below });
 const Leaf = Closed({
   chunks: Type.Array(Id, { maxItems: MAX_CHUNKS }),
   rows: Type.Array(
@@ -80,14 +81,14 @@ const Leaf = Closed({
 });
 export type Root = Static<typeof Root>;
 export type Part = Root['parts'][number];
-type Branch = Static<typeof Branch>;
+type InnerNode = Static<typeof InnerNode>;
 export type Leaf = Static<typeof Leaf>;
 export type Row = Leaf['rows'][number];
 
-const KINDS = { root: checker(Root), branch: checker(Branch), leaf: checker(Leaf) } as const;
+const KINDS = { root: checker(Root), branch: checker(InnerNode), leaf: checker(Leaf) } as const;
 interface Values {
   readonly root: Root;
-  readonly branch: Branch;
+  readonly branch: InnerNode;
   readonly leaf: Leaf;
 }
 

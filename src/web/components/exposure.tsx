@@ -12,7 +12,7 @@ import { Table } from './table.tsx';
 export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   const { data, unprotected = [], group, state } = task;
   const replication = worstReplication(task);
-  if (task.copyOf) return { tone: 'plain', text: 'only a temporary copy' };
+  if (task.copyOf) return { tone: 'plain', text: 'only a test stack' };
   if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
   if (task.noDataYet) return { tone: 'plain', text: 'nothing: it has never run' };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };

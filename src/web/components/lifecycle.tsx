@@ -23,7 +23,7 @@ interface Target {
   readonly verbs: readonly Verb[];
   /** The cluster runs it for itself. */
   readonly isManaged?: boolean;
-  /** It is a temporary copy, whose data is deleted with it. */
+  /** It is a test stack, whose data is deleted with it. */
   readonly isTestStack?: boolean;
 }
 
@@ -46,10 +46,10 @@ export function stackTarget({ name }: { name: string }): Target {
 }
 
 function whatRemains(kind: Kind, targets: readonly Target[]): string {
-  const copies = targets.filter(({ isTestStack }) => isTestStack).map(({ name }) => name);
+  const testStacks = targets.filter(({ isTestStack }) => isTestStack).map(({ name }) => name);
   const kept = kind === 'task' ? 'backups' : 'data and files';
-  if (copies.length === 0) return `${targets.length > 1 ? 'Their' : 'Its'} ${kept} stay.`;
-  const deleted = `A temporary copy is deleted with all that was changed in it: ${copies.join(', ')}.`;
+  if (testStacks.length === 0) return `${targets.length > 1 ? 'Their' : 'Its'} ${kept} stay.`;
+  const deleted = `A test stack is deleted with all that was changed in it: ${testStacks.join(', ')}.`;
   return `${deleted} The ${kept} of real stacks stay.`;
 }
 

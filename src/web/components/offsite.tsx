@@ -1,5 +1,5 @@
-import { describeOffsiteCopy, whatComesBack, whatIsLost } from '#features/data/offsite/text.ts';
-import type { OffsiteCopyView, SiteWhatIfView } from '#model/offsite-views.ts';
+import { describeOffsiteCoverage, whatComesBack, whatIsLost } from '#features/data/offsite/text.ts';
+import type { OffsiteCoverageView, SiteWhatIfView } from '#model/offsite-views.ts';
 import { age, ago, count, NONE } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
@@ -17,28 +17,28 @@ export const OFFSITE_TONES = {
   'not-found': 'bad',
 } satisfies Record<string, Tone>;
 
-export const OffsiteCopy = ({ copy }: { copy: OffsiteCopyView }) => (
+export const OffsiteCoverage = ({ coverage }: { coverage: OffsiteCoverageView }) => (
   <>
-    <span class={`tinted ${OFFSITE_TONES[copy.state]}`}>{describeOffsiteCopy(copy, ago)}</span>{' '}
-    {copy.target && (
+    <span class={`tinted ${OFFSITE_TONES[coverage.state]}`}>{describeOffsiteCoverage(coverage, ago)}</span>{' '}
+    {coverage.target && (
       <>
-        at <a href="#/offsite">{copy.target}</a>{' '}
+        at <a href="#/offsite">{coverage.target}</a>{' '}
       </>
     )}
-    <small>{copy.reason}</small>
+    <small>{coverage.reason}</small>
   </>
 );
 
-/** The oldest copy. Nothing without a target. */
+/** The age of the oldest off-site data. Nothing without a target. */
 export function OffsiteStat() {
-  const copies = useCluster().tasks.flatMap(({ offsite }) => offsite ?? []);
-  if (copies.length === 0) return null;
-  const times = copies.flatMap(({ dataAt, state }) => (state === 'ok' || state === 'stale' ? (dataAt ?? []) : []));
-  const uncovered = copies.length - times.length;
-  const isBad = copies.some(({ state }) => OFFSITE_TONES[state] === 'bad');
+  const coverages = useCluster().tasks.flatMap(({ offsite }) => offsite ?? []);
+  if (coverages.length === 0) return null;
+  const times = coverages.flatMap(({ dataAt, state }) => (state === 'ok' || state === 'stale' ? (dataAt ?? []) : []));
+  const uncovered = coverages.length - times.length;
+  const isBad = coverages.some(({ state }) => OFFSITE_TONES[state] === 'bad');
   return (
     <Stat
-      label="Off-site copy"
+      label="Off-site snapshot"
       value={times.length > 0 ? `${age(Math.min(...times))} old` : isBad ? 'Uncertain' : 'None'}
       tone={isBad ? 'bad' : uncovered > 0 ? 'warn' : 'plain'}
     >

@@ -22,7 +22,7 @@ const REFRESH_MS = 3000;
 /** A row, or the time that the user has typed. */
 type Choice = { readonly point: string } | { readonly time: string };
 /** What the last action has led to. */
-type Outcome = { readonly copy: string } | { readonly restore: GoBackResult };
+type Outcome = { readonly testStack: string } | { readonly restore: GoBackResult };
 
 interface Props {
   stack: string;
@@ -83,11 +83,11 @@ function GoBack({ stack, choice, onDone, label = 'Go back' }: Props & { choice: 
 function Actions({ stack, choice, onDone }: Props & { choice: Choice }) {
   const look = async (): Promise<void> => {
     const { name } = await call<TestStackView>('POST', v1`/stacks/${stack}/copies`, await requestFor(choice));
-    onDone({ copy: name });
+    onDone({ testStack: name });
   };
   return (
     <div class="chips">
-      <Action label="Look at it" done="A temporary copy is starting" run={look} />
+      <Action label="Look at it" done="A test stack is starting" run={look} />
       <GoBack stack={stack} choice={choice} onDone={onDone} />
     </div>
   );
@@ -211,12 +211,12 @@ export function StackHistory({ stack }: { stack: string }) {
     <Card title="History">
       <div class="points">
         {can('operator') && (
-          <p>Look at an earlier state in a temporary copy, or go back to its files, images and data together.</p>
+          <p>Look at an earlier state in a test stack, or go back to its files, images and data together.</p>
         )}
         {outcome && (
           <InView key={JSON.stringify(outcome)}>
-            {'copy' in outcome ? (
-              <TestStackPreview name={outcome.copy} />
+            {'testStack' in outcome ? (
+              <TestStackPreview name={outcome.testStack} />
             ) : (
               <Restored {...outcome.restore} stack={stack} onDone={onDone} />
             )}

@@ -157,7 +157,7 @@ function PlanForm({ plan, deployed, planAgain, setDeploying, onDeployed }: Props
             A stack with data is stopped and backed up first. If the new version fails, the files, images and data go
             back together.
           </small>
-          <Check name="try" label="Make it an update that first runs on a copy of the data (--try)" />
+          <Check name="try" label="Make it an update that first runs on a test stack (--try)" />
         </>
       )}
     </Form>

@@ -11,7 +11,7 @@ import { Card, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
 import { FailureLog, Notes, TrialOutcome } from './trial.tsx';
 
-const TRY = 'First run the new version on a copy of the data (--try)';
+const TRY = 'First run the new version on a test stack (--try)';
 
 /** A cluster that is not fully upgraded refuses these fields, so they are sent only when set. */
 function precautionsOf(form: FormData) {
@@ -88,7 +88,7 @@ export function StackUpdates({ stack }: { stack: string }) {
           ? `Scheduled: ${schedule.cron} (${schedule.timezone}), next at ${dateTime(schedule.nextAt)}.`
           : 'No updates are scheduled.'}
         {schedule?.minAgeMs && ` An image must be ${formatDuration(schedule.minAgeMs)} old.`}
-        {schedule?.try && ' It first runs on a copy.'}
+        {schedule?.try && ' It first runs on a test stack.'}
       </p>
       {items.length > 0 && (
         <Table
@@ -108,7 +108,7 @@ export function StackUpdates({ stack }: { stack: string }) {
           }}
         />
       )}
-      <Notes notes={tried?.notes ?? []} of="the last trial's copy" />
+      <Notes notes={tried?.notes ?? []} of="the last trial's test stack" />
       {tried?.outcome === 'failed' && <FailureLog purpose="update" key={tried.at} stack={stack} />}
     </Card>
   );

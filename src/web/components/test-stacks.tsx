@@ -14,7 +14,7 @@ import { Card, ErrorNotice, Facts, Link, Loaded, Notice, StateWithReason } from 
 import { Table } from './table.tsx';
 import { FailureLog, Notes, TrialOutcome } from './trial.tsx';
 
-// The temporary copies of a stack, and the checks that start it from its backups.
+// Test stacks, and the checks that start a stack from its backups.
 
 const PURPOSES = { look: '', check: 'for a check', update: 'for an update' };
 
@@ -28,8 +28,8 @@ function StartTestStack({ stack }: { stack: string }) {
     await call('POST', v1`/stacks/${stack}/copies`, { atMs, lifetimeMs });
   };
   return (
-    <Action label="Start a copy" done="The copy is starting" run={start}>
-      <p>Start a temporary copy of {stack} from its backups? It reaches nothing else, and the real stack goes on.</p>
+    <Action label="Start a test stack" done="The test stack is starting" run={start}>
+      <p>Start a test stack from the backups of {stack}? It reaches nothing else, and the real stack goes on.</p>
       <Field
         label="Data from"
         name="at"
@@ -41,12 +41,17 @@ function StartTestStack({ stack }: { stack: string }) {
 }
 
 const EndTestStack = ({ name, onEnded }: { name: string; onEnded?: () => void }) => (
-  <Action label="End copy" destructive done="Copy ended" run={() => call('DELETE', v1`/copies/${name}`).then(onEnded)}>
+  <Action
+    label="End test stack"
+    destructive
+    done="Test stack ended"
+    run={() => call('DELETE', v1`/copies/${name}`).then(onEnded)}
+  >
     <p>End {name}? Whatever was changed in it is deleted. The real stack and its backups stay.</p>
   </Action>
 );
 
-function Ports({ copy: { name, ports, startedOn } }: { copy: TestStackView }) {
+function Ports({ testStack: { name, ports, startedOn } }: { testStack: TestStackView }) {
   const open = async (service: string, port: number): Promise<void> => {
     const { url } = await call<TestStackLink>('POST', v1`/copies/${name}/links`, { service, port });
     window.open(url, '_blank', 'noopener,noreferrer');
@@ -75,38 +80,38 @@ function Ports({ copy: { name, ports, startedOn } }: { copy: TestStackView }) {
 const dataTime = ({ backups }: TestStackView): string =>
   backups.length > 0 ? dateTime(Math.min(...backups.map(({ at }) => at))) : 'no backup';
 
-/** Heads the page of a copy. */
+/** Heads the page of a test stack. */
 export function TestStackDetails({ name, stack }: { name: string; stack: string }) {
-  const copy = useList<TestStackView>('/v1/copies').items.find((one) => one.name === name);
-  if (copy === undefined) return null;
+  const testStack = useList<TestStackView>('/v1/copies').items.find((one) => one.name === name);
+  if (testStack === undefined) return null;
   return (
-    <Card title="Temporary copy" actions={<EndTestStack name={name} onEnded={() => navigate('stacks', stack)} />}>
+    <Card title="Test stack" actions={<EndTestStack name={name} onEnded={() => navigate('stacks', stack)} />}>
       <Facts
         items={{
-          State: <StateWithReason state={copy.state} reason={copy.problem} />,
-          'Data from': dataTime(copy),
-          Ends: dateTime(copy.expiresAt, 'minute'),
-          Ports: <Ports copy={copy} />,
+          State: <StateWithReason state={testStack.state} reason={testStack.problem} />,
+          'Data from': dataTime(testStack),
+          Ends: dateTime(testStack.expiresAt, 'minute'),
+          Ports: <Ports testStack={testStack} />,
         }}
       />
-      <Notes notes={copy.notes} of="it" />
+      <Notes notes={testStack.notes} of="it" />
     </Card>
   );
 }
 
-/** A copy that was started from the history. It shows nothing once that has ended. */
+/** A test stack that was started from the history. It shows nothing once that has ended. */
 export function TestStackPreview({ name }: { name: string }) {
-  const copy = useList<TestStackView>('/v1/copies').items.find((one) => one.name === name);
-  if (copy === undefined) return null;
+  const testStack = useList<TestStackView>('/v1/copies').items.find((one) => one.name === name);
+  if (testStack === undefined) return null;
   return (
-    <Card title="Temporary copy" actions={<EndTestStack name={name} />}>
+    <Card title="Test stack" actions={<EndTestStack name={name} />}>
       <p>
-        <Link to="stacks" name={name} /> has the data of {dataTime(copy)}. The real stack goes on.
+        <Link to="stacks" name={name} /> has the data of {dataTime(testStack)}. The real stack goes on.
       </p>
       <p>
-        <StateWithReason state={copy.state} reason={copy.problem} />
+        <StateWithReason state={testStack.state} reason={testStack.problem} />
       </p>
-      {copy.state !== 'starting' && copy.ports.length > 0 && <Ports copy={copy} />}
+      {testStack.state !== 'starting' && testStack.ports.length > 0 && <Ports testStack={testStack} />}
     </Card>
   );
 }
@@ -158,7 +163,7 @@ function Checks({ stack, items, passed, pending, schedule }: ChecksView) {
 export function TestStacks({ stack }: { stack: string }) {
   const all = useList<TestStackView>('/v1/copies');
   const checks = useQuery<ChecksView>(v1`/stacks/${stack}/checks`);
-  const copies = all.items.filter((copy) => copy.stack === stack);
+  const testStacks = all.items.filter((testStack) => testStack.stack === stack);
   const actions = (
     <>
       <StartTestStack stack={stack} />
@@ -168,13 +173,13 @@ export function TestStacks({ stack }: { stack: string }) {
     </>
   );
   return (
-    <Card title="Copies and checks" actions={actions}>
-      {copies.length > 0 && (
+    <Card title="Test stacks and checks" actions={actions}>
+      {testStacks.length > 0 && (
         <Table
-          rows={copies}
+          rows={testStacks}
           id={(one) => one.name}
           columns={{
-            Copy: (one) => (
+            'Test stack': (one) => (
               <>
                 <Link to="stacks" name={one.name} /> <small>{PURPOSES[one.purpose]}</small>
               </>
@@ -182,12 +187,12 @@ export function TestStacks({ stack }: { stack: string }) {
             State: (one) => <StateWithReason state={one.state} reason={one.problem} />,
             'Data from': dataTime,
             Ends: (one) => dateTime(one.expiresAt, 'minute'),
-            Ports: (one) => <Ports copy={one} />,
+            Ports: (one) => <Ports testStack={one} />,
             Actions: (one) => <EndTestStack name={one.name} />,
           }}
         />
       )}
-      {copies.map(({ name, notes }) => (
+      {testStacks.map(({ name, notes }) => (
         <Notes key={name} notes={notes} of={name} />
       ))}
       <Loaded query={checks}>{(view) => <Checks {...view} />}</Loaded>

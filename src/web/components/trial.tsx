@@ -6,7 +6,7 @@ import { useQuery } from '../state/query.ts';
 import { can } from '../state/session.ts';
 import { Loaded, Notice } from './layout.tsx';
 
-// What the start of a copy has shown, in a check or before an update.
+// What the start of a test stack has shown, in a check or before an update.
 
 const BADGES = {
   passed: ['good', 'passed'],
@@ -40,7 +40,8 @@ function KeptOutput({ stack, purpose }: Failure) {
         return log === undefined ? null : (
           <details>
             <summary>
-              Output of the copy that failed in {purpose === 'update' ? 'a trial' : 'a check'} at {dateTime(log.at)}
+              Output of the test stack that failed in {purpose === 'update' ? 'a trial' : 'a check'} at{' '}
+              {dateTime(log.at)}
             </summary>
             <pre>{log.text || 'Its services printed nothing.'}</pre>
           </details>

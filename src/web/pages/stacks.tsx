@@ -79,7 +79,7 @@ export function Stacks() {
             Services: (one) => one.status,
             Revision: (one) => one.revision,
             Updated: (one) => ago(one.updatedAt),
-            Source: (one) => (one.copyOf ? `temporary copy of ${one.copyOf}` : one.source || NONE),
+            Source: (one) => (one.copyOf ? `test stack of ${one.copyOf}` : one.source || NONE),
           }}
         />
       </Card>

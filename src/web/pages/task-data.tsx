@@ -9,7 +9,7 @@ import { HistoryLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Check } from '../components/forms.tsx';
 import { Badge, Card, Facts, Notice, StateWithReason } from '../components/layout.tsx';
-import { OffsiteCopy } from '../components/offsite.tsx';
+import { OffsiteCoverage } from '../components/offsite.tsx';
 import { Replication } from '../components/replication.tsx';
 import { LoadedTable } from '../components/table.tsx';
 import { VerifyCheck, verifyIfChecked } from '../components/verify-check.tsx';
@@ -70,7 +70,7 @@ function BackupList({ task }: { task: TaskView }) {
         items={{
           'Would lose': <Exposure task={task} />,
           'Copies elsewhere': data && describeCopies(data.copies, data.copiesWanted),
-          'Off-site copy': task.offsite && <OffsiteCopy copy={task.offsite} />,
+          'Off-site snapshot': task.offsite && <OffsiteCoverage coverage={task.offsite} />,
           'Last test restore': data && (data.verifiedError || ago(data.verifiedAt)),
           'Last comparison with the volume': data && (data.comparedError ?? ago(data.comparedAt ?? null)),
           'Last started from its backup': data && (data.drilledError || ago(data.drilledAt)),

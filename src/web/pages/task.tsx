@@ -10,7 +10,7 @@ import { TaskImage } from '../components/image-updates.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice, Tabs } from '../components/layout.tsx';
 import { Lifecycle, taskTarget } from '../components/lifecycle.tsx';
 import { lazy } from '../components/lazy.tsx';
-import { OffsiteCopy } from '../components/offsite.tsx';
+import { OffsiteCoverage } from '../components/offsite.tsx';
 import { Operations } from '../components/operations.tsx';
 import { OutagePhases } from '../components/outage.tsx';
 import { Table } from '../components/table.tsx';
@@ -68,7 +68,7 @@ const Summary = ({ task }: Props) => (
           Created: dateTime(task.acceptedAt),
           'If cut off': task.onPartition === 'stop' ? 'stops, so it never runs twice' : 'keeps running',
           'Would lose': <Exposure task={task} />,
-          'Off-site copy': task.offsite && <OffsiteCopy copy={task.offsite} />,
+          'Off-site snapshot': task.offsite && <OffsiteCoverage coverage={task.offsite} />,
           Update: task.update && `revision ${task.update.revision}: ${task.update.status} ${task.update.message}`,
           Labels: Object.entries(task.labels)
             .map((pair) => pair.join('='))
@@ -168,7 +168,7 @@ const SECTIONS = {
   Definition,
 };
 
-/** A copy has no backups, and its definition never changes. */
+/** A test stack has no backups, and its definition never changes. */
 const NOT_FOR_TEST_STACKS = ['Files', 'Backups', 'Revisions'];
 
 export function TaskSections({ task, base, tab }: Props & { base: string[]; tab: string }) {

@@ -2,7 +2,7 @@ import { createRng } from '#model/random.ts';
 
 // The steps of a year, from a seed. Pure. ../README.md describes the values.
 
-/** The commands that start a temporary copy of the project. */
+/** The commands that start a test stack of the project. */
 const WITH_TEST_STACK = ['try', 'check', 'try-update'] as const;
 /** An owner's commands. Every second one meets a fault. */
 export const COMMANDS = [

@@ -16,7 +16,7 @@ test.skipIf(lacks('linux'))(
     const log = join(dir, 'log');
     writeFileSync(log, '');
     // a boot whose agent has a replica in a session of its own, and an orphaned guard that works in the data directory
-    const replica = `setsid sh -c 'echo copy $$ >>${log}; exec sleep 600' &`;
+    const replica = `setsid sh -c 'echo replica $$ >>${log}; exec sleep 600' &`;
     const guard = `( cd ${dir}; setsid sh -c 'echo guard $$ >>../${dir.split('/').at(-1)}/log; exec sleep 600' & )`;
     const boot = spawn('sh', ['-c', `${guard}; sh -c "${replica.replaceAll('$', '\\$')} sleep 600" & wait`], {
       detached: true,
@@ -27,7 +27,7 @@ test.skipIf(lacks('linux'))(
     try {
       const pidOf = async (name: string): Promise<number> =>
         Number((await untilLine(log, new RegExp(`^${name} \\d+`), 50_000)).line.split(' ')[1]);
-      const pids = [boot.pid ?? 0, await pidOf('copy'), await pidOf('guard')];
+      const pids = [boot.pid ?? 0, await pidOf('replica'), await pidOf('guard')];
       expect(processesOfPeer(boot.pid, dir)).toEqual(expect.arrayContaining(pids));
       const died = new Promise((resolve) => boot.once('exit', resolve));
       await killPeer(boot.pid, dir);

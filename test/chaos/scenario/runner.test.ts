@@ -73,7 +73,9 @@ describe('the runner', () => {
     const cut = "{ at: 2s, do: cut, target: 'holder:web-2', whenSettled: true, undoAfter: 5s }";
     expect((await play(scenario(cut))).failed).toEqual([]);
     expect((await play(scenario(cut), { doubles: true })).failed).toEqual(['tasks doubled']);
-    expect((await play(scenario(KILL), { movesHealthy: true })).failed).toEqual(['copies moved off healthy machines']);
+    expect((await play(scenario(KILL), { movesHealthy: true })).failed).toEqual([
+      'replicas moved off healthy machines',
+    ]);
     expect((await play(scenario('', 'tasksRefused: 0'), { refuses: 'web-3' })).failed).toEqual(['tasks refused']);
   });
 

@@ -86,7 +86,7 @@ describe('data that nothing uses is worth nothing by itself', () => {
       { ...left, parent: rootOf('old') },
       setOf(record(gen(8), 'newer')),
     ],
-    ['not when no newer copy has a backup', false, left, setOf(record(gen(7), 'older'))],
+    ['not when no newer replica has a backup', false, left, setOf(record(gen(7), 'older'))],
     ['not when records may have been lost', false, left, setOf(record({ epoch: 2, g: 1 }, 'newer'))],
     ['not when it is of an island', false, { ...left, epochId: 'other' }, setOf(record(gen(8), 'newer'))],
   ])('%s', (_name, expected, of, set) => expect(isSaved(of, 'e1', set)).toBe(expected));

@@ -217,9 +217,9 @@ it("another peer's whole document counts as a change of replicas only if they di
   const deps = { allowed: () => true, firstVersion: 0 };
   const sync = createFactsSync({ self: A, now: () => 0, emit } as never, incarnation(1), deps as never);
   let version = 0;
-  const isChange = (copies: ReplicaFact[], run = 1): boolean => {
+  const isChange = (replicas: ReplicaFact[], run = 1): boolean => {
     const before = sync.all.get(B)?.copies;
-    const facts = { ...head(++version), nodeId: B, incarnation: incarnation(run), version, copies };
+    const facts = { ...head(++version), nodeId: B, incarnation: incarnation(run), version, copies: replicas };
     emit.mockClear();
     sync.receive(B, { type: 'facts-full', facts }, false);
     expect(sync.all.get(B)).toEqual(facts);

@@ -131,7 +131,7 @@ describe.each([
     });
     const fleet = fleetOnHosts(lab);
     const table = new Table({
-      head: ['', 'Client', ...Object.keys(PORTS), 'unpublished', 'copy'],
+      head: ['', 'Client', ...Object.keys(PORTS), 'unpublished', 'testStack'],
       style: { head: [], border: [], compact: true },
     });
     let work = '';
@@ -168,8 +168,8 @@ describe.each([
       return (JSON.parse(await printed) as (string | null)[]).map(outcomeOf);
     }
 
-    /** `site`: the hosts that are to answer. `copy`: the ports of a copy. */
-    async function survey(stage: string, site: readonly number[], copy: readonly number[] = []): Promise<Survey> {
+    /** `site`: the hosts that are to answer. `testStack`: the ports of a test stack. */
+    async function survey(stage: string, site: readonly number[], testStack: readonly number[] = []): Promise<Survey> {
       const [web, other] = await Promise.all([container('site-web'), container('other-app')]);
       const addresses = [...site.map((host) => lab.address(host)), ...(stage === 'Docker' ? [] : [CLUSTER_ADDRESS])];
       const atHome = { host: CLIENTS, addresses };
@@ -189,7 +189,7 @@ describe.each([
         const columns = {
           ...Object.fromEntries(Object.entries(PORTS).map(([column, port]) => [column, at([port])])),
           unpublished: client.from === OUTSIDER.v6 ? [] : [{ host: web.address, port: 81 }],
-          copy: at(copy.map((port) => ({ port }))),
+          testStack: at(testStack.map((port) => ({ port }))),
         };
         const outcomes = await ask(client, Object.values(columns).flat());
         const cells = Object.entries(columns).map(([column, { length }]) => [
@@ -220,13 +220,13 @@ describe.each([
     const wasOpen = (client: string, port: string): boolean =>
       isOpen(docker[client]?.[client === 'another stack' && port === 'UDP' ? 'nginx' : port]);
 
-    async function expectSubsetOfDocker(stage: string, copy?: readonly number[]): Promise<Survey> {
+    async function expectSubsetOfDocker(stage: string, testStack?: readonly number[]): Promise<Survey> {
       const site = live([FIRST, SECOND]);
       await untilServed([...site.map((host) => lab.address(host)), CLUSTER_ADDRESS]);
-      const ours = await survey(stage, site, copy);
+      const ours = await survey(stage, site, testStack);
       const opened = Object.entries(ours).flatMap(([client, cells]) =>
         Object.keys(cells).flatMap((port) =>
-          port !== 'copy' && isOpen(cells[port]) && !wasOpen(client, port) ? `${client}: ${port}` : [],
+          port !== 'testStack' && isOpen(cells[port]) && !wasOpen(client, port) ? `${client}: ${port}` : [],
         ),
       );
       expect.soft(opened).toEqual([]);
@@ -315,13 +315,13 @@ describe.each([
       expect(await ask({ host: AWAY, addresses: [], enter }, targets)).toEqual(['closed', 'closed']);
     });
 
-    it('in a copy only on the machine where that was started', async () => {
+    it('in a test stack only on the machine where that was started', async () => {
       await moveTo(FIRST);
       await taskOrg('site', 'backup', 'now', '--stack', 'site');
       const printed = await taskOrg('site', 'try', 'site', '--on', nodeName(SECOND));
       const ports = [...new Set(printed.match(/(?<=:)28\d{3}\b/g))].map(Number);
-      const ours = await expectSubsetOfDocker('with a copy', ports);
-      expect(Object.keys(ours).filter((client) => isOpen(ours[client]?.copy))).toEqual(['a local user']);
+      const ours = await expectSubsetOfDocker('with a test stack', ports);
+      expect(Object.keys(ours).filter((client) => isOpen(ours[client]?.testStack))).toEqual(['a local user']);
       await taskOrg('site', 'try', '--rm', 'site');
     });
 

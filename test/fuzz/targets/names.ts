@@ -127,7 +127,7 @@ const generationValue: FuzzTarget = {
     );
     must(
       isDeepStrictEqual(parseReplicaId(formatReplicaId(name)), name),
-      `copy ${formatReplicaId(name)} cannot be read back`,
+      `replica ${formatReplicaId(name)} cannot be read back`,
     );
     return 'accepted';
   },
@@ -142,7 +142,7 @@ const replicaId = textTarget(
     if (read === undefined) return 'refused';
     must(
       isDeepStrictEqual(parseReplicaId(formatReplicaId(read)), read),
-      'a copy id reads otherwise when it is written again',
+      'a replica id reads otherwise when it is written again',
     );
     return 'accepted';
   },

@@ -11,39 +11,39 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 import { startRecorder, tracesOfTestStacks } from '#test/fixtures/test-stacks.ts';
 import { Uploader } from '#test/fixtures/uploader.ts';
 
-// Copies of the Compose example, which has PostgreSQL, start from its backups while a client uploads to the real one.
+// Test stacks of the Compose example, which has PostgreSQL, start from its backups while a client uploads to the real one.
 // The tests build on each other.
 
 const WAIT = { timeout: 90_000, interval: 250 };
 const WEBHOOK_PORT = 9000;
 
-describe.skipIf(lacks(...EXAMPLE_NEEDS))('copies of examples/uploads', { timeout: 240_000 }, () => {
+describe.skipIf(lacks(...EXAMPLE_NEEDS))('test stacks of examples/uploads', { timeout: 240_000 }, () => {
   const { lab, cluster, app } = useExampleCluster('tocopy', '10.182.0.0/24');
   let client: Uploader;
   let beforeDeletion: string;
-  /** The ids of the copies' tasks, and their ports. */
+  /** The ids of the test stacks' tasks, and their ports. */
   const marks = new Set<string>();
   afterAll(() => client?.stop());
 
   const taskOrg = (...args: string[]): Promise<string> => app.taskOrg(1, ...args);
   const get = <T>(path: string): Promise<T> => cluster.fleet.client(1).request<T>('GET', `/v1${path}`);
-  const copies = async (): Promise<TestStackView[]> => (await get<{ items: TestStackView[] }>('/copies')).items;
+  const testStacks = async (): Promise<TestStackView[]> => (await get<{ items: TestStackView[] }>('/copies')).items;
   const checks = (): Promise<ChecksView> => get('/stacks/uploads/checks');
   const curl = (...args: string[]): Promise<string> => lab.run(1, ['curl', '-fsS', '--noproxy', '*', ...args]);
   const traces = (): Promise<string[]> => tracesOfTestStacks(lab, HOSTS, [...marks]);
 
-  /** Waits until a copy has a container, and remembers what it could leave behind. */
+  /** Waits until a test stack has a container, and remembers what it could leave behind. */
   async function runningTestStack(): Promise<TestStackView> {
     const hasContainer = async () => (await traces()).some((line) => line.startsWith('container'));
-    await until('a copy has a container', WAIT.timeout, hasContainer, WAIT.interval);
-    const [copy = expect.unreachable('no copy is listed')] = await copies();
-    const tasks = (await app.tasks(1)).filter(({ stack }) => stack === copy.name);
-    for (const mark of [...tasks.map(({ id }) => id), ...copy.ports.map(({ host }) => `${host}`)]) marks.add(mark);
-    return copy;
+    await until('a test stack has a container', WAIT.timeout, hasContainer, WAIT.interval);
+    const [testStack = expect.unreachable('no test stack is listed')] = await testStacks();
+    const tasks = (await app.tasks(1)).filter(({ stack }) => stack === testStack.name);
+    for (const mark of [...tasks.map(({ id }) => id), ...testStack.ports.map(({ host }) => `${host}`)]) marks.add(mark);
+    return testStack;
   }
 
   async function expectNothingLeft(): Promise<void> {
-    await expect.poll(copies, WAIT).toEqual([]);
+    await expect.poll(testStacks, WAIT).toEqual([]);
     await expect.poll(traces, WAIT).toEqual([]);
     for (const path of ['/tasks?all=true', '/stacks', '/volumes', '/backups', '/networks', '/secrets', '/trash'])
       expect(JSON.stringify(await get(path)), path).not.toContain('-copy-');
@@ -123,26 +123,26 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('copies of examples/uploads', { timeout
     await expectNothingLeft();
   });
 
-  it.skipIf(lacks('program:chromium'))('shows the failed check in the page, which starts and ends a copy', async () => {
+  it.skipIf(lacks('program:chromium'))('the page shows the failure, and runs a test stack', async () => {
     const browser = await launchBrowser({ lab, host: 1, address: lab.address(1) });
     onTestFinished(() => browser.close());
     const page = await browser.newPage({ reducedMotion: 'reduce' });
     page.setDefaultTimeout(WAIT.timeout);
     const button = (name: string) => page.getByRole('button', { name, exact: true });
-    const card = page.getByRole('region', { name: 'Copies and checks' });
+    const card = page.getByRole('region', { name: 'Test stacks and checks' });
     await page.goto((await taskOrg('ui', '--print')).trim());
     await page.getByRole('link', { name: 'Check of uploads' }).click();
     await card.getByRole('alert').getByText('It did not start from its backups').waitFor();
-    await card.getByText('Output of the copy').click();
+    await card.getByText('Output of the test stack').click();
     await card.locator('pre').getByText('no_such_setting').waitFor();
 
     await button('Schedule').click();
     await page.getByLabel('Minimum age').fill('3d');
     await page.getByLabel('--try').check();
     await page.locator('dialog [type=submit]').click();
-    await page.getByText('An image must be 3d old. It first runs on a copy.').waitFor();
+    await page.getByText('An image must be 3d old. It first runs on a test stack.').waitFor();
 
-    await button('Start a copy').click();
+    await button('Start a test stack').click();
     await page.getByLabel('Data from').fill(beforeDeletion);
     await page.locator('dialog [type=submit]').click();
     const row = card.getByRole('row', { name: /-copy-.*healthy/ });
@@ -152,16 +152,16 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('copies of examples/uploads', { timeout
     ]);
     await tab.getByText('wedding').waitFor();
     await tab.close();
-    expect(await layoutProblems(page, 'stack-copies')).toEqual([]);
+    expect(await layoutProblems(page, 'test-stacks')).toEqual([]);
 
     await row.getByRole('link', { name: '-copy-' }).click();
-    await page.getByText('This is a temporary copy of uploads').waitFor();
+    await page.getByText('This is a test stack of uploads').waitFor();
     await page.getByRole('link', { name: /-copy-\w+-db$/ }).click();
     await page.getByRole('link', { name: 'Terminal' }).waitFor();
     const offers = page.locator('main').locator('a, button');
     expect(await offers.filter({ hasText: /Edit|Update|Revisions|Back ?up|Restore|Move|Check now/ }).count()).toBe(0);
-    expect(await layoutProblems(page, 'stack-copy')).toEqual([]);
-    await button('End copy').click();
+    expect(await layoutProblems(page, 'test-stack')).toEqual([]);
+    await button('End test stack').click();
     await page.locator('dialog [type=submit]').click();
     await button('Check now').waitFor();
     await expectNothingLeft();

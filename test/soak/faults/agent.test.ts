@@ -49,7 +49,7 @@ describe('an agent that is killed', () => {
       10,
     );
     const backMs = Date.now() - from;
-    console.log(`agent killed: back, known alive to the others, leases and copies taken over after ${backMs} ms`);
+    console.log(`agent killed: back, known alive to the others, leases and replicas taken over after ${backMs} ms`);
 
     // Past every deadline its lease had when it was killed (12 s): only renewals keep the exclusive replica alive now.
     await until('the old lease would have run out', WAIT_MS, () => Date.now() - from > 13_000);

@@ -148,11 +148,11 @@ describe.skipIf(lacks('lab', 'volumes', 'postgres', 'program:nft', 'program:conn
       expect(events).toEqual(['deletion', 'failover', 'commit', 'commit', 'commit']);
     });
 
-    it('starts a copy of each row while the stack is in the trash', async () => {
+    it('starts a test stack of each row while the stack is in the trash', async () => {
       for (const point of points) {
-        const copy = JSON.parse(await home.must(`try shop --at ${point.id} --format json`)) as TestStackView;
-        expectAsTold(point, await stateOf(copy.name));
-        await home.must(`try --rm ${copy.name}`);
+        const testStack = JSON.parse(await home.must(`try shop --at ${point.id} --format json`)) as TestStackView;
+        expectAsTold(point, await stateOf(testStack.name));
+        await home.must(`try --rm ${testStack.name}`);
       }
     });
 

@@ -54,7 +54,7 @@ systemd-run -u ${peer} -p Delegate=yes ip netns exec ${peer} unshare --uts sh -e
   mount -t cifs -o username=ann,password=sesame //${NAS}/smb /mnt/smb
   exec task-org-peer --data-dir /var/lib/${peer} --config /usr/local/etc/peer.yaml --runtime process --no-mdns ${args}'`;
 
-/** All its copies append their host's name to one local file, so an overlap shows as names that alternate. */
+/** All its replicas append their host's name to one local file, so an overlap shows as names that alternate. */
 const WRITER = {
   name: 'writer',
   runtime: 'process',

@@ -132,7 +132,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:chromium', REGISTRY_NEEDS))(
     });
 
     it('reads "yesterday" as a time, and says that the stack is younger', async () => {
-      await tab.button('Start a copy').click();
+      await tab.button('Start a test stack').click();
       await tab.page.getByLabel('Data from').fill('yesterday');
       await tab.page.locator('dialog [type=submit]').click();
       await tab.see(/no point from .* 23:59:59/, tab.page.getByRole('dialog'));
@@ -144,18 +144,18 @@ describe.skipIf(lacks('soak', 'lab', 'program:chromium', REGISTRY_NEEDS))(
       await tab.see('Nothing was changed');
     });
 
-    it('opens a point as a copy, and says on its row that Remove deletes it', async () => {
+    it('opens a point as a test stack, and says on its row that Remove deletes it', async () => {
       await tab.button('Look at it', point('manual')).click();
       const open = tab.button('Open web:80');
       await expectOnScreen(open);
-      const [copy] = await Promise.all([tab.page.context().waitForEvent('page'), open.click()]);
-      await copy.getByText('morning').waitFor();
-      await copy.close();
+      const [testStack] = await Promise.all([tab.page.context().waitForEvent('page'), open.click()]);
+      await testStack.getByText('morning').waitFor();
+      await testStack.close();
       await checkView('history-copy');
       await expectShop('second', 'v2', 'evening');
       await tab.go('stacks');
       const remove = tab.page.getByRole('button', { name: /^Remove shop-copy-/ });
-      await tab.confirm(remove, 'A temporary copy is deleted with all that was changed in it');
+      await tab.confirm(remove, 'A test stack is deleted with all that was changed in it');
       await remove.waitFor({ state: 'detached' });
     });
 

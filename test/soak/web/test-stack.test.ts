@@ -12,7 +12,7 @@ import { fleetOnHosts } from '#test/fixtures/fleet.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
-// A copy is started on host 1 and runs on host 2. Host 3 is a laptop on the LAN. The tests build on each other.
+// A test stack is started on host 1 and runs on host 2. Host 3 is a laptop on the LAN. The tests build on each other.
 
 const HOSTS = [1, 2];
 const LAPTOP = 3;
@@ -31,7 +31,7 @@ const IMAGES: ImageRecipes = {
 };
 
 describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium', 'program:curl'))(
-  'a copy',
+  'a test stack',
   { timeout: 180_000 },
   () => {
     const prefix = 'toopen';
@@ -43,7 +43,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium', 'program:curl'
       docker: true,
     });
     const fleet = fleetOnHosts(lab, () => ['--set', 'api.listen=0.0.0.0:7443']);
-    let copy: TestStackView;
+    let testStack: TestStackView;
 
     function taskOrg(line: string, input = ''): Promise<string> {
       const program = [process.execPath, join(dirname(peerProgram()), 'task-org.js')];
@@ -77,7 +77,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium', 'program:curl'
       await taskOrg('backup now --stack shop');
       await taskOrg(`address set ${ADDRESS}`);
       await taskOrg(`ui --publish address,${DOMAIN}`);
-      copy = JSON.parse(
+      testStack = JSON.parse(
         await taskOrg(`try shop --on ${nodeName(2)} --format json -p web:3000 -p web:0.0.0.0:9090:3000`),
       );
     }, 400_000);
@@ -87,7 +87,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium', 'program:curl'
     });
 
     it('answers only on the loopback of the machine where it was started', async () => {
-      const at = (host: number, address: string) => curl(host, `http://${address}:${copy.ports[0]?.host}/data`);
+      const at = (host: number, address: string) => curl(host, `http://${address}:${testStack.ports[0]?.host}/data`);
       await expect.poll(() => at(1, '127.0.0.1'), WAIT).toBe('private');
       const others = [at(2, '127.0.0.1'), ...[ADDRESS, lab.address(1), lab.address(2)].map((one) => at(LAPTOP, one))];
       expect(await Promise.all(others)).toEqual(['', '', '', '']);
@@ -122,7 +122,9 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium', 'program:curl'
       const { url, token, open } = await signIn('viewer');
       expect(await open.count()).toBe(0);
       const request = ['-H', `authorization: Bearer ${token}`, '--json', '{"service":"web","port":3000}'];
-      expect(await curl(1, ...request, `${url}/v1/copies/${copy.name}/links`)).toContain('needs the role operator');
+      expect(await curl(1, ...request, `${url}/v1/copies/${testStack.name}/links`)).toContain(
+        'needs the role operator',
+      );
     });
 
     it('closes all its ports when it ends', async () => {

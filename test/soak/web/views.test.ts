@@ -339,7 +339,7 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
   });
 
   it.skipIf(lacks('soak', 'program:rclone'))(
-    'shows the age of the off-site copy, and why a backup failed',
+    'shows the age of the off-site snapshot, and why a backup failed',
     async () => {
       await offsiteOf(cluster, 1).add('vault', { ...directory(targetDir), images: false, verifyEvery: 'off' });
       await go('');

@@ -69,11 +69,11 @@ it('restores the same files with the new key alone, from chunks in any order, an
   expect(restored(converted.root)).toEqual(describeTree(work));
 });
 
-it('rewrites the branches of a large index', () => {
+it('rewrites the inner nodes of a large index', () => {
   const { converter, send, restored } = newCluster();
   const { below } = workPart();
-  const branch = foreign.store(encodeIndex('branch', { below })).id;
-  const deep = storeRoot([{ ...workPart(), level: 1, below: digestsOf([branch]) }]);
+  const inner = foreign.store(encodeIndex('branch', { below })).id;
+  const deep = storeRoot([{ ...workPart(), level: 1, below: digestsOf([inner]) }]);
   send(idsOf(deep));
   expect(restored(converter.finish(deep).root)).toEqual(describeTree(work));
 });

@@ -30,7 +30,7 @@ export function lsCommand(node: Command): void {
         },
         { title: 'CPUS', priority: 'low', value: (n) => String(n.cpus) },
         { title: 'MEMORY', priority: 'low', value: (n) => bytes(n.memoryBytes) },
-        { title: 'COPIES', priority: 'low', value: (n) => String(n.copies) },
+        { title: 'REPLICAS', priority: 'low', value: (n) => String(n.copies) },
         { title: 'VERSION', priority: 'low', value: (n) => n.version },
         { title: 'CONDITION', priority: 'high', value: (n) => n.condition ?? '', width: 40 },
       ],

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { summarizeReplication, taskLosesNothing, worstReplication } from '#features/data/replication/text.ts';
 import { onlyOn } from '#model/endpoint.ts';
 import { describeCopies, wantedSlots } from '#services/api/copies-text.ts';
-import { describeOffsiteCopy } from '#features/data/offsite/text.ts';
+import { describeOffsiteCoverage } from '#features/data/offsite/text.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
 import type { TaskList, TaskView } from '#services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '#terminal/command.ts';
@@ -71,7 +71,7 @@ const DATA_COLUMNS: readonly Column<TaskView>[] = [
 const OFFSITE: Column<TaskView> = {
   title: 'OFF-SITE',
   priority: 'low',
-  value: ({ offsite }) => (offsite === undefined ? '' : describeOffsiteCopy(offsite, age)),
+  value: ({ offsite }) => (offsite === undefined ? '' : describeOffsiteCoverage(offsite, age)),
 };
 
 const UNPROTECTED: Column<TaskView> = {
@@ -88,7 +88,7 @@ const SHARED: Column<TaskView> = {
   width: 36,
 };
 
-const TEST_STACK_OF: Column<TaskView> = { title: 'COPY OF', priority: 'high', value: (t) => t.copyOf ?? '' };
+const TEST_STACK_OF: Column<TaskView> = { title: 'TEST STACK OF', priority: 'high', value: (t) => t.copyOf ?? '' };
 
 function stateOf(task: TaskView): string {
   const { state } = task;

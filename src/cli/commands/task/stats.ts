@@ -35,7 +35,7 @@ async function showTop(client: ApiClient): Promise<void> {
       { title: 'CPU', value: (n) => `${((loadOf(n).cpuUsage ?? 0) * 100).toFixed(0)}% of ${n.cpus}` },
       { title: 'MEM', value: (n) => `${bytes(loadOf(n).memoryUsedBytes ?? 0)} / ${bytes(n.memoryBytes)}` },
       { title: 'TEMP', value: (n) => loadOf(n).temperatureC?.toFixed(0).concat(' C') ?? '-' },
-      { title: 'COPIES', value: (n) => String(n.copies) },
+      { title: 'REPLICAS', value: (n) => String(n.copies) },
     ],
     nodes.items,
   );

@@ -177,7 +177,7 @@ function adoptionRoutes(
       return await holdersOf(name, whileWaited(reply));
     },
   );
-  const Frames = bytesOf(FRAMES_TYPE, 'Frames: 1 a message of the copy; last 6 error as JSON.');
+  const Frames = bytesOf(FRAMES_TYPE, 'Frames: 1 a message of the transfer; last 6 error as JSON.');
   app.post(
     '/stacks/:name/adoption/fill',
     route('admin', 'Connect to the machine that receives a volume of a stack that is being adopted', Frames, {

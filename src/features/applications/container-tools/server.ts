@@ -14,7 +14,7 @@ import { withSpooled } from './spool.ts';
 
 // Serves requests for the containers of this machine. README.md has the rules for writes.
 
-const MAX_COPIES = 16;
+const MAX_TRANSFERS = 16;
 /** A reader that takes nothing for this long is cut off, because the engine keeps the container locked for it. */
 const STALL_MS = 60_000;
 const WATCH_MS = 100;
@@ -54,20 +54,20 @@ interface Session {
 export function createAccessServer(
   deps: ServerDependencies,
 ): (payload: Uint8Array, stream: ByteStream, signal: AbortSignal) => Promise<void> {
-  let copies = 0;
+  let transfers = 0;
   async function act(session: Session): Promise<object | undefined> {
     const { request, container, signal } = session;
     if (request.action === 'stat') return await container.stat(request.path, signal);
     if (request.action === 'processes') return await listProcesses(session);
-    if (copies >= MAX_COPIES)
-      throw new TaskOrgError('busy', `the replica's machine is running ${MAX_COPIES} copies already`, {
+    if (transfers >= MAX_TRANSFERS)
+      throw new TaskOrgError('busy', `the replica's machine is running ${MAX_TRANSFERS} file transfers already`, {
         retryable: true,
       });
-    copies++;
+    transfers++;
     try {
       return request.action === 'read' ? void (await sendFiles(session)) : await receiveFiles(deps, session);
     } finally {
-      copies--;
+      transfers--;
     }
   }
 
@@ -136,7 +136,7 @@ async function sendFiles({ request, container, stream, signal, whileLocked, onAn
     });
   } catch (cause) {
     if (!stalled.signal.aborted) throw cause;
-    throw new TaskOrgError('timeout', `the copy made no progress for ${STALL_MS / 1000} s`, { cause });
+    throw new TaskOrgError('timeout', `the transfer made no progress for ${STALL_MS / 1000} s`, { cause });
   } finally {
     clearTimeout(timer);
   }
@@ -156,7 +156,7 @@ async function receiveFiles(deps: ServerDependencies, session: Session): Promise
   };
   async function* whileUnfenced(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const piece of pieces) {
-      requireUnfenced('the copy is incomplete');
+      requireUnfenced('the transfer is incomplete');
       yield piece;
     }
   }

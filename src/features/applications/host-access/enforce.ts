@@ -64,7 +64,7 @@ export async function enforceAllowList(
     expectOutside(hidden, bind, source);
     if (source !== bind.source && !ENGINE_SOCKETS.includes(bind.source))
       refuse(await missingForTarget({ ...bind, source }, allow), `, to which ${bind.source} links`);
-    // A copy of a stack gets an empty directory of its own instead.
+    // A test stack gets an empty directory of its own instead.
     if (kind === 'missing' && !isInTestStack(spec)) {
       if (checkCreation === undefined || !mayCreate(bind) || !mayCreate({ ...bind, source }))
         throw cannotMount(bind, 'ENOENT');

@@ -4,7 +4,7 @@ import { HOST_ACCESS_LIMITS } from '#model/host-access.ts';
 
 const Name = (description: string) => Type.Optional(Type.String({ pattern: '^\\w[\\w.-]{0,62}$', description }));
 const GRANTEE = {
-  stack: Name('only for this stack and its temporary copies'),
+  stack: Name('only for this stack and its test stacks'),
   task: Name('only for the task of this name, which belongs to no stack'),
 };
 

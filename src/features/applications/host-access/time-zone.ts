@@ -20,7 +20,7 @@ interface Machine {
   readonly etc?: string;
 }
 
-/** A temporary copy has the zone of its real stack, and a task without ports has no origin. */
+/** A test stack has the zone of its real stack, and a task without ports has no origin. */
 function homeOf(state: ClusterState, { name, stack, copyOf }: TaskSpec): NodeId | undefined {
   const real = copyOf?.stack ?? stack;
   const origin = origins.get(state, originKey({ name, ...(real !== undefined && { stack: real }) }));

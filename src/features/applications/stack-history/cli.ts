@@ -70,7 +70,7 @@ export function historyCommand(program: Command): void {
     .option('--stack <name>', 'a Compose project, if a task has the same name');
   const lines = examples(
     'task-org history shop',
-    'task-org try shop --at p3f9a21c        # look at that point on a copy',
+    'task-org try shop --at p3f9a21c        # look at that point in a test stack',
     'task-org restore shop --at p3f9a21c    # go back to it',
   );
   clientAction(listOptions(command).addHelpText('after', lines), showHistory);

@@ -76,7 +76,7 @@ function printSchedule({ schedule }: UpdatesView): void {
     describeSchedule(schedule),
     `within ${formatDuration(schedule.windowMs)}`,
     schedule.minAgeMs && `to images that are ${formatDuration(schedule.minAgeMs)} old`,
-    schedule.try && 'after a trial on a copy',
+    schedule.try && 'after a trial on a test stack',
   ];
   note(escapeLine(`scheduled: ${parts.filter(Boolean).join(', ')}`));
 }
@@ -232,7 +232,7 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
     .description('update to the newest images of the tags; if that fails, roll all services back with their data')
     .option('--monitor <duration>', 'how long all services must stay healthy', seconds(0), monitorMs / 1000)
     .option('--wait-timeout <duration>', 'how long they may take to become healthy', seconds(1), waitTimeoutMs / 1000)
-    .option('--try', 'first run the new version on a copy of the data, and update only if it becomes healthy there')
+    .option('--try', 'first run the new version on a test stack, and update only if it becomes healthy there')
     .addOption(new Option('--retry', 'also try versions that have failed').conflicts('schedule'))
     .addOption(new Option('--force', 'also take an image that would no longer find its volumes').conflicts('schedule'))
     .addOption(

@@ -43,7 +43,7 @@ export const Timing = Closed({
 
 /** These fields exist since version 14. */
 export const Precautions = Closed({
-  try: Type.Optional(Type.Boolean({ description: 'first run the new version on a copy of the data' })),
+  try: Type.Optional(Type.Boolean({ description: 'first run the new version on a test stack' })),
   minAgeMs: Type.Optional(
     Type.Integer({
       minimum: 1000,

@@ -53,7 +53,7 @@ function urlOf({ address, host, container }: TestStackView['ports'][number]): st
 }
 
 const COLUMNS: readonly Column<TestStackView>[] = [
-  { title: 'COPY', value: ({ name }) => name },
+  { title: 'TEST STACK', value: ({ name }) => name },
   { title: 'FOR', value: ({ purpose }) => purpose },
   { title: 'DATA', value: ({ backups }) => (backups.length > 0 ? age(Math.min(...backups.map(({ at }) => at))) : '-') },
   { title: 'NODE', value: ({ node }) => node },
@@ -68,9 +68,9 @@ async function follow<T>(
   { isDone, progressOf, undo }: { isDone(view: T): boolean; progressOf(view: T): string; undo?(): Promise<unknown> },
 ): Promise<T> {
   const interrupted = (signal: keyof typeof INTERRUPTS): void => {
-    note('removing the copy');
+    note('removing the test stack');
     void undo?.()
-      .catch(() => note('the peer does not answer; the copy will end by itself'))
+      .catch(() => note('the peer does not answer; the test stack will end by itself'))
       .finally(() => process.exit(INTERRUPTS[signal]));
   };
   const shown = new Set<string>();
@@ -103,7 +103,7 @@ async function choiceOf({ at, backup, offsite, from, on }: Options): Promise<Dat
 
 function printTestStack({ name, stack, node, state, problem, ports, startedOn, expiresAt }: TestStackView): void {
   const how = state === 'healthy' ? 'runs' : state === 'failed' ? 'has failed' : 'is starting';
-  print(escapeLine(`${name}, a copy of stack ${stack}, ${how} on ${node}${problem && ` (${problem})`}`));
+  print(escapeLine(`${name}, a test stack of ${stack}, ${how} on ${node}${problem && ` (${problem})`}`));
   for (const port of ports) print(`  ${port.service}:${port.container}  ${urlOf(port)}`);
   const forwards = ports.flatMap(({ isLocal, address, host }) =>
     isLocal ? `-L ${host}:${formatEndpoint({ host: address, port: host })}` : [],
@@ -114,7 +114,7 @@ function printTestStack({ name, stack, node, state, problem, ports, startedOn, e
         `From any computer but ${startedOn.name}, open it in the web page, or first run: ssh ${forwards.join(' ')} ${startedOn.address}`,
       ),
     );
-  if (ports.length === 0) note('It has no port. To open one, start a copy with -p SERVICE:PORT.');
+  if (ports.length === 0) note('It has no port. To open one, start a test stack with -p SERVICE:PORT.');
   note(`To look inside: task-org compose -p ${name} logs, exec or cp`);
   note(`It ends at ${formatTime(expiresAt)}, or with: task-org try --rm ${name}`);
 }
@@ -122,20 +122,20 @@ function printTestStack({ name, stack, node, state, problem, ports, startedOn, e
 async function look(client: ApiClient, stack: string, options: Options): Promise<void> {
   const { publish, waitTimeout = TEST_STACK_DEFAULTS.waitTimeoutMs / 1000 } = options;
   const body = { ...(await choiceOf(options)), publish, lifetimeMs: options.for && options.for * 1000 };
-  let copy = await client.json<TestStackView>('POST', stackPath(stack, 'copies'), body);
-  for (const { set, at, target } of copy.backups)
+  let testStack = await client.json<TestStackView>('POST', stackPath(stack, 'copies'), body);
+  for (const { set, at, target } of testStack.backups)
     note(`${set} starts from its ${target ? `snapshot at ${target}` : 'backup'} of ${formatTime(at)} (${age(at)}).`);
-  for (const text of copy.notes) note(escapeLine(`note: ${text}`));
-  const [path, until] = [testStackPath(copy.name), Date.now() + waitTimeout * 1000];
+  for (const text of testStack.notes) note(escapeLine(`note: ${text}`));
+  const [path, until] = [testStackPath(testStack.name), Date.now() + waitTimeout * 1000];
   if (!options.detach)
-    copy = await follow(() => client.get<TestStackView>(path), {
+    testStack = await follow(() => client.get<TestStackView>(path), {
       isDone: ({ state }) => state !== 'starting' || Date.now() > until,
       progressOf: ({ problem }) => problem,
       undo: () => client.json('DELETE', path),
     });
-  if (options.format === 'json') print(JSON.stringify(copy));
-  else printTestStack(copy);
-  if (!options.detach && copy.state !== 'healthy') process.exitCode = 1;
+  if (options.format === 'json') print(JSON.stringify(testStack));
+  else printTestStack(testStack);
+  if (!options.detach && testStack.state !== 'healthy') process.exitCode = 1;
 }
 
 async function check(client: ApiClient, stack: string, options: Options): Promise<void> {
@@ -210,13 +210,15 @@ async function printLogs(client: ApiClient, stack: string, { format }: Options):
   }
 }
 
-/** `name` is a copy, or a stack whose copies are all ended. */
+/** `name` is a test stack, or a stack whose test stacks are all ended. */
 async function remove(client: ApiClient, name: string): Promise<void> {
   const { items } = await client.get<Listing<TestStackView>>('/v1/copies');
-  const own = items.filter(({ stack, purpose }) => stack === name && purpose === 'look').map((copy) => copy.name);
-  for (const copy of own.length > 0 ? own : [name]) {
-    await client.json('DELETE', testStackPath(copy));
-    print(copy);
+  const own = items
+    .filter(({ stack, purpose }) => stack === name && purpose === 'look')
+    .map((testStack) => testStack.name);
+  for (const testStack of own.length > 0 ? own : [name]) {
+    await client.json('DELETE', testStackPath(testStack));
+    print(testStack);
   }
 }
 
@@ -232,7 +234,7 @@ async function run(client: ApiClient, given: string | undefined, options: Option
     return printList(
       await client.get<Listing<TestStackView>>('/v1/copies'),
       COLUMNS,
-      (copy) => copy.name,
+      (testStack) => testStack.name,
       format ? { format } : {},
     );
   const name = given ?? (await projectHere());
@@ -269,7 +271,7 @@ export function tryCommand(program: Command): void {
   const command = program
     .command('try [stack]')
     .description(
-      'run an isolated, temporary copy of a stack on the data of a backup; without arguments, list the copies',
+      'run a stack on the data of a backup, as an isolated and temporary test stack; without arguments, list the test stacks',
     )
     .option(
       '--at <when>',
@@ -280,7 +282,7 @@ export function tryCommand(program: Command): void {
     .option('--from <target>', 'the same, from this off-site target')
     .option('--on <node>', 'machine to use (default: one with room, away from the real stack)')
     .addOption(
-      option('--for <duration>', 'how long the copy lasts (default: 1h)', 'check', 'schedule').argParser(
+      option('--for <duration>', 'how long the test stack lasts (default: 1h)', 'check', 'schedule').argParser(
         wholeSeconds(1, TEST_STACK_LIMITS.lifetimeMs / 1000),
       ),
     )
@@ -313,12 +315,12 @@ export function tryCommand(program: Command): void {
     .addOption(
       option('--logs', 'show the output of the last check that failed, and of the last trial', ...starting, 'rm'),
     )
-    .addOption(option('--rm', 'end the copy of this name, or all copies of this stack', ...starting))
+    .addOption(option('--rm', 'end the test stack of this name, or all test stacks of this stack', ...starting))
     .addOption(formatOption('table, or json'))
     .addHelpText(
       'after',
       `
-The services of a copy reach each other and nothing else, and the real stack goes on.
+The services of a test stack reach each other and nothing else, and the real stack goes on.
 --check fails if a service does not become healthy, if data that it uses is in no backup,
 or if the command in its label task-org.check fails. It exits with 0 if it passed,
 1 if it failed, and 3 if it could not be tried.

@@ -9,7 +9,7 @@ import { PointId } from '#features/applications/stack-history/model.ts';
 
 export const TEST_STACK_LIMITS = {
   /** In the whole cluster, at one time. */
-  copies: 8,
+  testStacks: 8,
   snapshots: 64,
   parts: 128,
   ports: 32,
@@ -18,7 +18,7 @@ export const TEST_STACK_LIMITS = {
   hostPathBytes: 2 ** 30,
   /** Results of checks that are kept for each stack. */
   results: 5,
-  /** Characters of a failed copy's output that are kept. */
+  /** Characters of a failed test stack's output that are kept. */
   logLength: 15_000,
 } as const;
 export const TEST_STACK_DEFAULTS = { lifetimeMs: 3_600_000, waitTimeoutMs: 300_000 } as const;
@@ -34,23 +34,23 @@ const TestStackSnapshot = Closed({
   at: Whole(),
   /** Of all its files. It is 0 if that is not known. */
   sizeBytes: Whole(),
-  /** The machines that held it when the copy began. The list is empty for an off-site snapshot. */
+  /** The machines that held it when the test stack began. The list is empty for an off-site snapshot. */
   holders: Type.Array(NodeIdSchema, { maxItems: 64 }),
   /** The off-site target that has it. */
   target: Type.Optional(Str(128)),
 });
 export type TestStackSnapshot = Static<typeof TestStackSnapshot>;
 
-/** The part `from` of the snapshot with this index becomes the part `to` of the copy's task `task`, such as `volume/NAME`. */
+/** The part `from` of the snapshot with this index becomes the part `to` of the test stack's task `task`, such as `volume/NAME`. */
 const TestStackPart = Closed({ snapshot: Whole(), from: Str(128), task: StackName, to: Str(128) });
 export type TestStackPart = Static<typeof TestStackPart>;
 
-/** The records version that has `startedOn` and `ports` in a copy. */
+/** The records version that has `startedOn` and `ports` in a test stack. */
 export const TEST_STACK_PORTS_VERSION = 15;
 
 export const PortNumber = Type.Integer({ minimum: 1, maximum: 65_535 });
 const TestStackPort = Closed({
-  /** The copy's task that has the network of `service`. */
+  /** The test stack's task that has the network of `service`. */
   task: StackName,
   service: Str(63),
   container: PortNumber,
@@ -62,7 +62,7 @@ const TestStackPort = Closed({
 export type TestStackPort = Static<typeof TestStackPort>;
 
 export const TestStack = Closed({
-  /** The copy's own stack name. */
+  /** The test stack's own stack name. */
   name: StackName,
   /** The real stack. */
   stack: StackName,
@@ -84,10 +84,10 @@ export const TestStack = Closed({
 });
 export type TestStack = Static<typeof TestStack>;
 
-/** By the copy's name. The record and the copy's tasks are added and removed together. */
+/** By the test stack's name. The record and its tasks are added and removed together. In stored names, `copy` is a test stack. */
 export const testStacks = defineRecord({ prefix: 'stack-copy', schema: TestStack });
 
-/** Which data a copy starts from. Without any field, the newest backups in the cluster. */
+/** Which data a test stack starts from. Without any field, the newest backups in the cluster. */
 export const DataChoice = Closed({
   point: Type.Optional(PointId),
   atMs: Type.Optional(Type.Integer({ minimum: 0, description: 'the last backups up to this time, in epoch ms' })),

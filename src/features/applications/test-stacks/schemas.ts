@@ -20,7 +20,7 @@ export const ServicePort = Closed({ service: Type.String({ maxLength: 63 }), por
 export const TestStackLink = Type.Object({ url: Type.String({ description: 'works once, within 5 minutes' }) });
 export type TestStackLink = Static<typeof TestStackLink>;
 
-/** `POST /stacks/:name/copies`, which answers with a `TestStackView` once the copy is recorded. */
+/** `POST /stacks/:name/copies`, which answers with a `TestStackView` once the test stack is recorded. */
 export const TestStackRequest = Closed({
   ...Type.Omit(CheckRequest, ['waitTimeoutMs']).properties,
   lifetimeMs: Type.Optional(
@@ -46,7 +46,7 @@ export const TestStackRequest = Closed({
 });
 export type TestStackRequest = Static<typeof TestStackRequest>;
 
-/** `GET /copies/:name`, and an item of `GET /copies`. `DELETE /copies/:name` ends a copy. */
+/** `GET /copies/:name`, and an item of `GET /copies`. `DELETE /copies/:name` ends a test stack. */
 export const TestStackView = Type.Object({
   name: Type.String({ description: 'its own stack name' }),
   stack: Type.String({ description: 'the real stack' }),
@@ -70,7 +70,7 @@ export const TestStackView = Type.Object({
       service: Type.String(),
       container: Port,
       host: Port,
-      address: Type.String({ description: 'at which it answers on the machine where the copy was started' }),
+      address: Type.String({ description: 'at which it answers on the machine where the test stack was started' }),
       isLocal: Type.Boolean({ description: 'the address is a loopback address' }),
     }),
   ),

@@ -4,7 +4,7 @@ import type { RunningTestStack, StackCheckView } from '#model/test-stack-views.t
 import type { ViewHook } from '#services/api/feature-views.ts';
 import { checkSchedules, lastCheck, stackChecks, testStacks } from './model.ts';
 
-// The copies and checks as `status`, the page, the alerts and the metrics show them.
+// The test stacks and checks as `status`, the page, the alerts and the metrics show them.
 
 /** One scheduled check that could not be tried may be bad luck. This many in a row are a problem. */
 const MAX_NOT_TRIED = 2;
@@ -85,8 +85,8 @@ async function metricsOf(checks: readonly StackCheckView[]): Promise<string> {
 
 export const testStackViews = (state: () => ClusterState): ViewHook => ({
   problemFields: () => {
-    const [copies, checks] = [viewTestStacks(state()), viewChecks(state())];
-    return { ...(copies.length > 0 && { stackCopies: copies }), ...(checks.length > 0 && { stackChecks: checks }) };
+    const [running, checks] = [viewTestStacks(state()), viewChecks(state())];
+    return { ...(running.length > 0 && { stackCopies: running }), ...(checks.length > 0 && { stackChecks: checks }) };
   },
   metrics: () => metricsOf(viewChecks(state())),
 });

@@ -54,7 +54,7 @@ function stackOfTask(scope: Scope, { params }: Request): string {
 /** What a token of this scope may deploy in the stack. Throws forbidden if the stack is read-only for it. */
 export function permitOf(scope: Scope, stack: string): Permit {
   writable(scope, stack);
-  if (originalOf(scope, stack) !== undefined) throw forbidden(`${stack} is a temporary copy`, 'deploy the real stack');
+  if (originalOf(scope, stack) !== undefined) throw forbidden(`${stack} is a test stack`, 'deploy the real stack');
   return (specs, dataFrom = [], values = []) => {
     for (const { kind, name } of values)
       if (stackOfName(scope, name, '_') !== stack)
@@ -121,7 +121,7 @@ function ownStacks(scope: Scope, { body }: Request): void {
   body.stacks = body.stacks?.map((stack) => readable(scope, stack)) ?? scope.stacks;
 }
 
-/** A copy has the stack's secrets and data. The handler passes the specs of the backups' time to `request.permit`. */
+/** A test stack has the stack's secrets and data. The handler passes the specs of the backups' time to `request.permit`. */
 function startTestStack(scope: Scope, request: Request): void {
   const stack = writable(scope, stackInPath(scope, request));
   if (request.body.offsite !== undefined)
@@ -130,13 +130,13 @@ function startTestStack(scope: Scope, request: Request): void {
     const privilege = privilegeOf(scope, stack, specs);
     if (privilege)
       throw forbidden(
-        `a limited token cannot copy stack ${stack} as it was, because of ${privilege}`,
+        `a limited token cannot start a test stack of ${stack} as it was, because of ${privilege}`,
         'choose another time',
       );
   };
 }
 
-/** Only the name still tells whose a copy was once it has ended. */
+/** Only the name still tells whose a test stack was once it has ended. */
 const testStackInPath = (scope: Scope, { params: { name = '' } }: Request): string =>
   readable(scope, originalOf(scope, name) ?? name.replace(/-copy-[0-9a-f]{4}$/, ''), `stack ${name}`);
 

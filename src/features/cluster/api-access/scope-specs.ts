@@ -90,7 +90,7 @@ export const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   oomKillDisable: unlessDeployed(() => 'other tasks are killed in its place'),
   cpuRtRuntime: unlessDeployed(() => 'real-time scheduling can halt other tasks'),
   preStart: privilegedHook, postStart: privilegedHook, preStop: privilegedHook,
-  copyOf: () => 'only task-org try makes copies',
+  copyOf: () => 'only task-org try makes test stacks',
   // `checkSpecs` checks it first.
   stack: free,
   // A sealed value opens only in the stack that it was sealed for.
@@ -247,7 +247,7 @@ export function checkSpecs(scope: Scope, stack: string, specs: readonly TaskSpec
 export const privilegeOf = (scope: Scope, stack: string, specs: readonly TaskSpec[]): ReturnType<Rule> =>
   first(specs, (spec) => problemOf(scope, stack, spec, spec));
 
-/** A copy may be from a time when its stack had more access. Its isolation leaves it only these kinds. */
+/** A test stack may be from a time when its stack had more access. Its isolation leaves it only these kinds. */
 function privilegeOfTestStack(scope: Scope, stack: string, spec: TaskSpec): ReturnType<Rule> {
   const subject = { scope, stack, spec, isUnchanged: true };
   const foreign = referencesOf(spec).find(({ kind, source }) => {

@@ -33,15 +33,15 @@ export interface Scope {
 export const forbidden = (problem: string, step: string): TaskOrgError =>
   new TaskOrgError('forbidden', problem, { hint: `${step}, or use a token that is not limited to stacks` });
 
-/** The real stack, if `stack` is a temporary copy. */
+/** The real stack, if `stack` is a test stack. */
 export const originalOf = ({ state }: Scope, stack: unknown): string | undefined =>
   state.tasks.values().find(({ spec }) => spec.copyOf && spec.stack === stack)?.spec.copyOf?.stack;
 
-/** A temporary copy is nobody's own, whatever its name. */
+/** A test stack is nobody's own, whatever its name. */
 export const isOwn = (scope: Scope, stack: unknown): boolean =>
   scope.stacks.some((one) => one === stack) && originalOf(scope, stack) === undefined;
 
-/** The token's stacks and their copies. */
+/** The token's stacks and their test stacks. */
 export function visibleStacks(scope: Scope): Set<unknown> {
   const visible = new Set<unknown>(scope.stacks);
   for (const { spec } of scope.state.tasks.values())
@@ -84,7 +84,7 @@ export function taskNameProblem(scope: Scope, stack: string, name: string): stri
 
 /** Throws if a task, revision, job or any other record outside `stacks` refers to the tag. */
 export function expectUnsharedTag(scope: Scope, image: string, stacks: readonly string[]): void {
-  // A copy keeps the version that it has begun with.
+  // A test stack keeps the version that it has begun with.
   const specs = specsOf(scope).filter((spec) => !isInTestStack(spec) || spec.imagePins === undefined);
   const records = [...specs, ...[...scope.state.tables.values()].flatMap((table) => [...table.values()])];
   const others = records.filter((record) => !stacks.includes((record as Partial<TaskSpec> | null)?.stack ?? ''));

@@ -14,7 +14,9 @@ export const Shortfall = Type.Object({
   overfull: Type.Array(Type.Object({ node: Type.String(), memoryBytes: Type.Number(), cpus: Type.Number() }), {
     description: 'machines that would get more than they have room for, and how much more',
   }),
-  awaitedCopies: Type.Array(Type.String(), { description: 'it will fit once these machines have their copies' }),
+  awaitedCopies: Type.Array(Type.String(), {
+    description: 'it will fit once these machines have their copies of the volumes',
+  }),
   problem: Type.String(),
   remedy: Type.String(),
 });
@@ -31,7 +33,7 @@ export const CapacityView = Type.Object({
   ),
   shortfalls: Type.Array(Shortfall),
   unknown: Type.Array(Type.String(), {
-    description: 'tasks and machines that are not measured or examined yet, and tasks that lack their copy',
+    description: 'tasks and machines that are not measured or examined yet, and tasks whose volumes lack a copy',
   }),
   lopsided: Type.Optional(Type.Object({ problem: Type.String(), remedy: Type.String() })),
 });

@@ -7,7 +7,7 @@ function isWorking({ state, cause, replication }: SlotView): boolean {
 }
 
 /**
- * Tells whether each runtime, the volume server and each replica works on the machine. Temporary copies, and replicas that have ended
+ * Tells whether each runtime, the volume server and each replica works on the machine. Test stacks, and replicas that have ended
  * by themselves, are left out.
  */
 export function partsOf({ id, runtimes, faults = [] }: NodeView, tasks: readonly TaskView[]): Map<string, boolean> {

@@ -38,7 +38,7 @@ export const MACHINE_COLUMNS: Record<string, (machine: MachineUsage) => string> 
 );
 
 const KINDS: Record<Kind, string> = {
-  'stack-copy': 'copies of stacks',
+  'stack-copy': 'test stacks',
   standby: 'standbys',
   'unused-image': 'unused images',
   'earlier-image': 'earlier images',

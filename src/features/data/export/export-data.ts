@@ -5,15 +5,15 @@ import type { ChunkCopier } from './copy-chunks.ts';
 import type { ExportedData, ExportedTask, Manifest } from './manifest.ts';
 import type { ExportView, SlotData } from './view.ts';
 
-// Exports volumes, project files and the inputs of schedules. Where the cluster cannot supply one, the last export's copy is used.
+// Exports volumes, project files and the inputs of schedules. Where the cluster cannot supply one, the last export's is used.
 
 /** How many backups of a slot to try, if each expires while it is being copied. */
 const ATTEMPTS = 5;
 
-/** A task, or `schedule/NAME`, whose copy is older than the export, or incomplete. */
+/** A task, or `schedule/NAME`, whose data is older than the export, or incomplete. */
 export interface Gap {
   readonly task: string;
-  /** Null if some of what it needs has no copy at all. */
+  /** Null if some of what it needs is in no export at all. */
   readonly dataAt: number | null;
   readonly reason: string;
 }
@@ -103,7 +103,7 @@ async function keepOlder(work: Work, name: string, slot: number, reason: string)
   return older;
 }
 
-/** A seed is named after its content, so the last export's copy is as good as the cluster's. */
+/** A seed is named after its content, so the last export's is as good as the cluster's. */
 export async function exportSeeds(work: Work, owner: string, wanted: ExportView['seeds'] = []) {
   const { copier, last } = work;
   const seeds: NonNullable<ExportedTask['seeds']> = [];

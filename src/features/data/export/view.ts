@@ -138,11 +138,13 @@ export interface Scope {
   readonly stack?: string | undefined;
 }
 
-/** Recognizes the record of a temporary copy's stack, and the records that name it as their stack, such as its secrets. */
+/** Recognizes the record of a test stack, and the records that name it as their stack, such as its secrets. */
 function belongsToTestStack(state: ClusterState): (record: { key: string; value: unknown }) => boolean {
-  const copies = [...new Set([...state.tasks.values()].flatMap(({ spec }) => (isInTestStack(spec) ? spec.stack : [])))];
+  const testStacks = [
+    ...new Set([...state.tasks.values()].flatMap(({ spec }) => (isInTestStack(spec) ? spec.stack : []))),
+  ];
   return ({ key, value }) =>
-    copies.some((name) => key === `stack/${name}` || (isRecord(value) && value.stack === name));
+    testStacks.some((name) => key === `stack/${name}` || (isRecord(value) && value.stack === name));
 }
 
 export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs): ExportView {

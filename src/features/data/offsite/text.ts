@@ -1,8 +1,8 @@
-import type { OffsiteCopyView, SiteLossView } from '#model/offsite-views.ts';
+import type { OffsiteCoverageView, SiteLossView } from '#model/offsite-views.ts';
 
 // Wording that the command line and the page share. `ago` formats a time.
 
-export function describeOffsiteCopy({ state, dataAt }: OffsiteCopyView, ago: (at: number) => string): string {
+export function describeOffsiteCoverage({ state, dataAt }: OffsiteCoverageView, ago: (at: number) => string): string {
   if (dataAt === null) return state;
   return state === 'ok' ? ago(dataAt) : `${ago(dataAt)} (${state})`;
 }

@@ -64,12 +64,12 @@ export async function seedVolumes(
     const seed = mounts[0]?.seed;
     const dir = parts.find(({ name }) => name === `volume/${volume}`)?.path;
     if (seed === undefined || dir === undefined) continue;
-    // A copy from an off-site snapshot has got the files that the cluster lacks from there.
+    // A test stack from an off-site snapshot has got the files that the cluster lacks from there.
     if (isInTestStack(spec) && newestOf(ctx, seed) === undefined && existsSync(join(dir, SEED_CONTENT))) continue;
     const known = conflictRecords.get(ctx.peer.state(), `${taskId}.${volume}`);
     const writable = mounts.some(({ readOnly }) => !readOnly);
     const isRestored = replica.base?.chosen === true && known?.seed === seed;
-    // A stack's copy follows the choices and the merge base of the real volume.
+    // A test stack follows the choices and the merge base of the real volume.
     const real = spec.copyOf?.volumes?.[spec.volumes.findIndex(({ name }) => name === volume)] ?? volume;
     const project = spec.copyOf?.stack ?? spec.stack ?? '';
     const present = copied.has(volume) ? presentSeed(ctx.peer.state(), seed) : seed;

@@ -22,7 +22,7 @@ function updateAlert(type: Alert['type'], stack: string, update: Update): Alert 
   const hasFailedTrial = update.state === 'skipped' && update.trial?.outcome === 'failed';
   // The reason may quote a task's error.
   const reason = hasFailedTrial
-    ? `It failed its trial on a copy: task-org try ${stack} --logs`
+    ? `It failed its trial on a test stack: task-org try ${stack} --logs`
     : `For the reason: ${status}`;
   const full = [update.reason && reason, adviseAfter(stack, update)].filter(Boolean).join('. ');
   const fits = full.length <= WEBHOOK_LIMITS.messageLength / 2;

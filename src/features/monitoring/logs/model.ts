@@ -52,7 +52,7 @@ export const RunInfo = Type.Object({
   replicaId: Type.String({ maxLength: 256 }),
   runtime: Type.Enum(['docker', 'process']),
   job: Type.Optional(JobTask),
-  /** Its task belongs to a temporary copy of a stack, so the run is kept no longer than the task. */
+  /** Its task belongs to a test stack, so the run is kept no longer than the task. */
   isTemporary: Type.Optional(Type.Literal(true)),
   /** Those of its task that say where its copy may be. They apply once the task is removed. */
   constraints: Type.Optional(Type.Array(Type.String({ maxLength: 256 }), { maxItems: 32 })),

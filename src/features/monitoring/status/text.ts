@@ -24,7 +24,7 @@ export { briefState, dataRiskOf, hasData } from './task-risks.ts';
 export const MAX_PROBLEMS = 7;
 export const OUTDATED = 'task-org outdated --status';
 
-/** Leaves out the tasks of temporary copies, whose state says nothing about the cluster's health. */
+/** Leaves out the tasks of test stacks, whose state says nothing about the cluster's health. */
 export const realTasks = (tasks: readonly TaskView[]): TaskView[] => tasks.filter(({ copyOf }) => copyOf === undefined);
 
 const isQueued = (task: TaskView): boolean => briefState(task) === 'queued';

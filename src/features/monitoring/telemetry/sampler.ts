@@ -51,7 +51,7 @@ export class Sampler {
   async sample(): Promise<Sample[]> {
     const { peer } = this.#ctx.driver;
     const header = { at: Math.floor(this.#ctx.clock.wall()), nodeId: peer.self, node: nodeName(peer, peer.self) };
-    // The samples of a temporary copy would outlive it.
+    // The samples of a test stack would outlive it.
     const running = peer
       .replicas()
       .filter(({ state, taskId }) => state === 'running' && !isInTestStack(peer.state().tasks.get(taskId)?.spec));

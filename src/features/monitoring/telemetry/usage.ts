@@ -38,7 +38,9 @@ export function usageRoute(app: Routes, api: ApiContext, exchange: TelemetryExch
     const { peer } = api.driver;
     const machines = [...peer.facts()]
       .filter(([nodeId]) => isThere(peer)(nodeId))
-      .map(([nodeId, { copies }]) => copies.flatMap((one) => (one.state === 'running' ? { ...one, nodeId } : [])));
+      .map(([nodeId, { copies: replicas }]) =>
+        replicas.flatMap((one) => (one.state === 'running' ? { ...one, nodeId } : [])),
+      );
     const turns = Math.ceil(Math.max(0, ...machines.map(({ length }) => length)) / REPLICAS_PER_SAMPLE);
     const now = Math.floor(api.clock.wall());
     const span = { since: Math.max(0, now - (turns + 1) * intervalMs - SLACK_MS), until: now + SLACK_MS };

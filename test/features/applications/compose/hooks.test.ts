@@ -19,7 +19,7 @@ it("keeps a hook's variables in env, which is encrypted, and gives them to that 
   expect([hookEnv(env, 'preStart', 0), hookEnv(env, 'preStart', 1)]).toEqual([{}, { A: 'sesame' }]);
 });
 
-it.each(HOOK_KINDS)('a privileged %s needs a grant, and neither a limited token nor a copy gets it', (kind) => {
+it.each(HOOK_KINDS)('a privileged %s needs a grant, and neither a limited token nor a test stack gets it', (kind) => {
   const plain = specOf(`${HOOK_KEYS[kind]}: [{command: a, user: root}]`);
   const spec = specOf(`${HOOK_KEYS[kind]}: [{command: a, privileged: true}]`);
   expect([requiredGrants(plain), requiredGrants(spec)]).toEqual([[], ['privileged']]);

@@ -70,8 +70,14 @@ function cluster() {
     finish: (name: string) => run(end(task(name).id, 0, generation(name))),
     /** Runs the controller until it is content, while the machine reports replicas of `present`. */
     settle: (...present: string[]) => {
-      const copies = present.map((name) => ({ taskId: task(name).id, state: 'stopping' }));
-      const ctx = { state, self: META.by, wall: META.at, isAlive: () => true, facts: new Map([[META.by, { copies }]]) };
+      const replicas = present.map((name) => ({ taskId: task(name).id, state: 'stopping' }));
+      const ctx = {
+        state,
+        self: META.by,
+        wall: META.at,
+        isAlive: () => true,
+        facts: new Map([[META.by, { copies: replicas }]]),
+      };
       const step = () => oneOffController.create()(ctx as unknown as ControllerContext, monoMs(0)).commands ?? [];
       for (let round = 0; round < 4; round++) for (const command of step()) run(command);
       expect(step()).toEqual([]);

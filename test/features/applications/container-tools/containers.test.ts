@@ -94,7 +94,7 @@ it('holds back backups and health checks while it writes', async () => {
 
 it.each([
   [0, 'nothing was written'],
-  [1, 'the copy is incomplete'],
+  [1, 'the transfer is incomplete'],
   [3, 'may not have the files'],
 ])('stops and fails when the replica is fenced after %i MiB', async (mib, message) => {
   const { world, send } = startWrite(() => {

@@ -32,8 +32,8 @@ function observer(fields: Partial<TaskSpec> = {}, network = 'default', version =
   return (reports: Record<string, Partial<ReplicaFact>>, status: MemberStatus = 'alive'): Listing => {
     const base = { taskId: 'web', slot: 0, generation: { epoch: 1, g: 1 }, state: 'running', health: 'healthy' };
     const facts = Object.entries(reports).map(([node, fact]) => {
-      const copies = [{ ...base, ports: [], startedAt: 1, handle: `on-${node}`, address: node, ...fact }];
-      return [nodeId(node), { copies } as unknown as NodeFacts] as const;
+      const replicas = [{ ...base, ports: [], startedAt: 1, handle: `on-${node}`, address: node, ...fact }];
+      return [nodeId(node), { copies: replicas } as unknown as NodeFacts] as const;
     });
     previous = listContainers({
       state,
@@ -108,7 +108,7 @@ function listingOf(tasks: Record<string, Partial<TaskSpec>>) {
   for (const { spec } of state.tasks.values())
     Object.assign(spec, { networks: [{ name: 'front', aliases: [] }] }, tasks[spec.name]);
   const running = { slot: 0, generation: { epoch: 1, g: 1 }, state: 'running', ports: [] };
-  const copies = names.map((name) => ({
+  const replicas = names.map((name) => ({
     ...running,
     taskId: name,
     handle: name,
@@ -117,7 +117,7 @@ function listingOf(tasks: Record<string, Partial<TaskSpec>>) {
   }));
   return listContainers({
     state,
-    facts: new Map([[nodeId('n2'), { copies } as unknown as NodeFacts]]),
+    facts: new Map([[nodeId('n2'), { copies: replicas } as unknown as NodeFacts]]),
     members: new Map(),
     self: nodeId('n1'),
     readers: [{ socket: 'a.sock', taskId: 'proxy', networks: ['front'] }],

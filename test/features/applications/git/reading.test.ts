@@ -71,8 +71,8 @@ describe.skipIf(lacks('program:ssh-keygen'))("a repository's settings", () => {
   const [WEB, SSH] = ['https://git.example/home.git', 'git@git.example:home.git'];
 
   test.each<[RepositoryChange, string]>([
-    [{ ref: 'refs/heads/a..b' }, 'is not the name of a branch or a tag'],
-    [{ ref: 'refs/heads/-x' }, 'is not the name of a branch or a tag'],
+    [{ ref: 'refs/heads/a..b' }, 'is not the name of a git branch or a tag'],
+    [{ ref: 'refs/heads/-x' }, 'is not the name of a git branch or a tag'],
     [{ paths: ['a/../../b'] }, 'path: expected folders of the repository'],
     [{ paths: ['/srv'] }, 'path: expected folders of the repository'],
     [{ token: `${SECRET}\nmore` }, 'token: expected one line'],
@@ -196,7 +196,7 @@ describe.skipIf(lacks(...GIT_NEEDS))('a clone', () => {
 
   test('names a missing branch', async () => {
     const message = await failureOf(cloneOf({ ...web, ref: 'refs/heads/live' }).poll());
-    expect(message).toMatch(/^the server has no branch live; .*--branch NAME/);
+    expect(message).toMatch(/^the server has no git branch live; .*--branch NAME/);
   });
 
   test('that is damaged is made again', async () => {

@@ -132,7 +132,7 @@ describe('with the policy to try it, a commit', () => {
     return { ...h, tried: (trial: object) => h.step({ action: 'tried', trial, digest: digest(0), suspects: [] }) };
   }
 
-  test('that fails on the copy has failed, and names the logs', () => {
+  test('that fails on the test stack has failed, and names the logs', () => {
     const h = trying();
     h.tried(FAILED);
     expect([h.compare(), ...h.summary(), h.link().failed]).toEqual(['nothing', 'failed', 1, 'app:1', [digest(2)]]);

@@ -67,7 +67,7 @@ function cluster(version = 15, extensions: Parameters<typeof createCatalog>[0] =
 }
 
 describe("a stack's grants", () => {
-  it('hold for it and its copies, and for no other stack, task or job', () => {
+  it('hold for it and its test stacks, and for no other stack, task or job', () => {
     const { grant, list, advice } = cluster();
     const shop = service('shop', ['/srv/shop'], { privileged: true });
     expect(advice(shop)).toMatch(/task-org allow --all --stack shop privileged \/srv\/shop$/);
@@ -79,8 +79,8 @@ describe("a stack's grants", () => {
     grant(granteeOf(lone), ['privileged', '/srv/shop']);
     expect(advice(lone)).toBeUndefined();
     expect(advice(lone, { isTemplate: true })).toContain('task-org allow --all privileged');
-    const copy = granteeOf({ name: 'try-app', stack: 'try', copyOf: { stack: 'shop', task: 'shop-app' } });
-    expect([list(copy), list(), list('peer')]).toEqual([['privileged', '/srv/shop'], [], []]);
+    const testStack = granteeOf({ name: 'try-app', stack: 'try', copyOf: { stack: 'shop', task: 'shop-app' } });
+    expect([list(testStack), list(), list('peer')]).toEqual([['privileged', '/srv/shop'], [], []]);
   });
 
   it('never turn a view into the real socket, not even in the same stack', () => {

@@ -70,7 +70,7 @@ describe('a trial that passes', () => {
     expect(await m.outcome()).toBe('starting');
     expect(JSON.parse(some(viewUpdate('shop', m.latest(), true).trial?.notes[0]))).toEqual([
       [1, 2],
-      'stack shop: trying the new version on a copy: starting db',
+      'stack shop: trying the new version on a test stack: starting db',
       ...[0, false, false],
     ]);
     for (const phase of ['stopping it', 'closed to clients'])
@@ -139,7 +139,7 @@ describe('a trial that fails', () => {
     m.fire(TRY);
     expect([await m.outcome(), m.world.stops, m.task('app').specVersion]).toEqual(['skipped', 0, 1]);
     expect(m.pinOf('app')).toMatchObject({ ...pin(1), held: { builtAt: 2 } });
-    const message = expect.stringMatching(/failed its trial on a copy: task-org try shop --logs/);
+    const message = expect.stringMatching(/failed its trial on a test stack: task-org try shop --logs/);
     expect(JSON.stringify(m.alerts())).not.toContain('is unhealthy');
     expect(m.alerts()).toMatchObject([{ type: 'update.failed', message }]);
     m.fire(TRY);

@@ -38,7 +38,7 @@ function shop() {
   return { state, run, later, choose };
 }
 
-it('starts a copy from the last common instant', async () =>
+it('starts a test stack from the last common instant', async () =>
   expect(await shop().choose()).toEqual({ seconds: [10, 10], isNoted: false }));
 
 it('prefers a later manual backup, and says that the moments differ', async () => {

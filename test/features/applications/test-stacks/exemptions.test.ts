@@ -38,10 +38,10 @@ import { nodeFacts } from '#test/core/master/harness.ts';
 import { added } from '#test/features/monitoring/alerts/sender.ts';
 import { runInfo, temporaryDirectory } from '#test/features/monitoring/logs/bed.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
-import { COPY, type TestStackSite, testStackSite, META, N1, N2, PIN } from './site.ts';
+import { TEST_STACK, type TestStackSite, testStackSite, META, N1, N2, PIN } from './site.ts';
 
 const GIB = 2 ** 30;
-const WITH_DATA = { volumes: [{ name: `${COPY}_data`, path: '/data', readOnly: false }], memoryBytes: GIB };
+const WITH_DATA = { volumes: [{ name: `${TEST_STACK}_data`, path: '/data', readOnly: false }], memoryBytes: GIB };
 const BIND = { source: '/srv/photos', target: '/photos', readOnly: true };
 const CRASHING = { state: 'backoff', error: 'exit code 1' } as const;
 
@@ -102,14 +102,14 @@ function listedContainers({ view, web }: TestStackSite) {
 }
 
 function exportedRecords(site: TestStackSite) {
-  const secret = { name: 'old', stack: COPY, sealed: new Uint8Array(1), createdAt: 0 };
+  const secret = { name: 'old', stack: TEST_STACK, sealed: new Uint8Array(1), createdAt: 0 };
   site.state.tables.set(SECRET_TABLES.secret.prefix, new Map([['old', secret]]));
   return exportOf(site).records;
 }
 
 type Case = [what: string, find: (site: TestStackSite) => unknown, spec?: object, replica?: Partial<ReplicaFact>];
 
-/** Each finds nothing for a copy, and something for an ordinary stack with the same spec. */
+/** Each finds nothing for a test stack, and something for an ordinary stack with the same spec. */
 const CASES: Case[] = [
   ['an alert', alerts, {}, CRASHING],
   ['a problem in status', (site) => status(site).problems, {}, CRASHING],
@@ -121,7 +121,7 @@ const CASES: Case[] = [
   ['a loss in what-if', ({ view }) => whatIf(view, N2).losses],
   ['a loss of the site', ({ state }) => whatIfSite(state, 0).items],
   ['the needs of machines', (site) => capacity(site).machines.filter(({ needed }) => needed.memoryBytes), WITH_DATA],
-  ['an unknown need', (site) => capacity(site).unknown.filter((name) => name.startsWith(COPY))],
+  ['an unknown need', (site) => capacity(site).unknown.filter((name) => name.startsWith(TEST_STACK))],
   ['a measurement', ({ web }) => [web.spec].filter(isMeasurable)],
   ["the tie-breaker's choice", ({ state }) => claimDelayMs(state, N1, N2) || []],
   ['a wait of a reboot', ({ view }) => Object.values(rebootCost(view as never, N1)).flat(), {}, { state: 'starting' }],
@@ -135,7 +135,7 @@ const CASES: Case[] = [
   ["an export's records", exportedRecords],
   [
     'the trash',
-    ({ ctx, state }) => takeDown(ctx, COPY, true).then(() => trashContents(state)),
+    ({ ctx, state }) => takeDown(ctx, TEST_STACK, true).then(() => trashContents(state)),
     {},
     { state: 'finished' },
   ],
@@ -164,17 +164,17 @@ const CASES: Case[] = [
   ],
 ];
 
-it.each(CASES)('a copy does not count for %s', async (_, find, spec = {}, replica = {}) => {
+it.each(CASES)('a test stack does not count for %s', async (_, find, spec = {}, replica = {}) => {
   const found = await find(await testStackSite(false, spec as Partial<TaskSpec>, replica));
   expect(found).toBeDefined();
   expect(found).not.toEqual([]);
   expect(await find(await testStackSite(true, spec as Partial<TaskSpec>, replica))).toEqual([]);
 });
 
-it('the lists of tasks and stacks say what it is a copy of', async () => {
+it('the lists of tasks and stacks say what it is a test stack of', async () => {
   const site = await testStackSite(true);
   expect(viewOf(site).copyOf).toBe('shop');
-  expect(viewStack(look(site.peer, new Map()), COPY, [site.web]).copyOf).toBe('shop');
+  expect(viewStack(look(site.peer, new Map()), TEST_STACK, [site.web]).copyOf).toBe('shop');
 });
 
 it('is placed after the lowest job, and starts after a younger stack of the lowest priority', async () => {
@@ -186,11 +186,11 @@ it('is placed after the lowest job, and starts after a younger stack of the lowe
 });
 
 it.each([
-  ['n2', 7, [{ name: 'stack-copy.end', body: { name: COPY, reason: 'blog-web needs the memory of n2' } }]],
+  ['n2', 7, [{ name: 'stack-copy.end', body: { name: TEST_STACK, reason: 'blog-web needs the memory of n2' } }]],
   ['n2', 5, []],
   ['n3', 7, []],
 ])(
-  'a copy of 2 GiB on n2 with 8 GiB ends only if a task on %s with %i GiB needs its room',
+  'a test stack of 2 GiB on n2 with 8 GiB ends only if a task on %s with %i GiB needs its room',
   async (node, gib, commands) => {
     const { view, deploy, place } = await testStackSite(true, { memoryBytes: 2 * GIB });
     const decide = () => yieldController.create()(view as never, 0 as never).commands ?? [];
@@ -201,7 +201,7 @@ it.each([
   },
 );
 
-it("a copy's logs are kept while its task exists, and no longer", () => {
+it("a test stack's logs are kept while its task exists, and no longer", () => {
   const runs = [runInfo('a', 1), runInfo('a', 2, { isTemporary: true })].map((info) => ({
     info,
     sizeBytes: 1,

@@ -13,7 +13,7 @@ import { POLICY } from '#test/core/state/fixtures.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
 
 const ISOLATION: Isolation = {
-  ...{ stack: 'shop', copy: 'shop-copy-0000', node: nodeId('n2') },
+  ...{ stack: 'shop', testStack: 'shop-copy-0000', node: nodeId('n2') },
   hasFilesOf: () => true,
   memoryOf: () => 5,
   hostnameOf: () => 'abcdef012345',
@@ -25,11 +25,11 @@ const service = (name: string, fields: object = {}): TaskSpec =>
     networks: [{ name: 'shop_default', aliases: [name] }],
     ...fields,
   });
-const copyOf = (spec: TaskSpec, isolation = {}) => isolate([spec], [], { ...ISOLATION, ...isolation });
+const isolateOne = (spec: TaskSpec, isolation = {}) => isolate([spec], [], { ...ISOLATION, ...isolation });
 
-describe('the specs of a copy', () => {
+describe('the specs of a test stack', () => {
   it('lack the volumes of folder tasks', () => {
-    const isolated = copyOf(service('app', { volumes: [{ ...volume('tv'), from: 'tv' }, volume('shop_data')] }));
+    const isolated = isolateOne(service('app', { volumes: [{ ...volume('tv'), from: 'tv' }, volume('shop_data')] }));
     expect(isolated.specs.flatMap(({ volumes }) => volumes.map(({ path }) => path))).toEqual(['/shop_data']);
     expect(isolated.lacks.get('shop-app')).toEqual(['/tv']);
   });
@@ -65,15 +65,15 @@ describe('the specs of a copy', () => {
     volumes: [volume('shop_data')],
   });
 
-  it('keep nothing that reaches beyond the copy', () => {
-    const [copy] = copyOf(everything).specs as [TaskSpec];
-    expect(checker(TaskSpec)(copy)).toMatchObject({ ok: true });
-    expect(requiredGrants(copy)).toEqual(['/srv/media:ro', '/srv/app.conf:ro']);
-    expect([...writtenHostPaths(copy), ...writtenShares(copy)]).toEqual([]);
-    expect(isInternal(copy)).toBe(true);
+  it('keep nothing that reaches beyond the test stack', () => {
+    const [spec] = isolateOne(everything).specs as [TaskSpec];
+    expect(checker(TaskSpec)(spec)).toMatchObject({ ok: true });
+    expect(requiredGrants(spec)).toEqual(['/srv/media:ro', '/srv/app.conf:ro']);
+    expect([...writtenHostPaths(spec), ...writtenShares(spec)]).toEqual([]);
+    expect(isInternal(spec)).toBe(true);
     const gone = 'address backup replication mode job autoRemove dns logging domains cpuset'.split(' ');
-    expect(gone.filter((field) => field in copy)).toEqual([]);
-    expect(copy).toMatchObject({
+    expect(gone.filter((field) => field in spec)).toEqual([]);
+    expect(spec).toMatchObject({
       ...{ name: 'shop-copy-0000-app', stack: 'shop-copy-0000', service: 'app', replicas: 1, priority: -1000 },
       ...{ ports: [], devices: [], gpus: 0, constraints: ['node.id==n2'], onPartition: 'stop', oomScoreAdj: 1000 },
       ...{ capAdd: ['SYS_NICE'], securityOpt: ['no-new-privileges'], hostname: 'abcdef012345' },
@@ -81,16 +81,16 @@ describe('the specs of a copy', () => {
       volumes: [{ name: 'shop-copy-0000_data' }],
       copyOf: { stack: 'shop', task: 'shop-app', writable: ['/media', '/films'] },
     });
-    expect(copy.sysctls).toEqual({ 'net.core.somaxconn': 512 });
-    expect(Object.keys(copy.labels).filter((name) => name.includes('routers'))).toEqual([]);
-    expect(copy.networks).toEqual([
+    expect(spec.sysctls).toEqual({ 'net.core.somaxconn': 512 });
+    expect(Object.keys(spec.labels).filter((name) => name.includes('routers'))).toEqual([]);
+    expect(spec.networks).toEqual([
       { name: 'shop-copy-0000__proxy', aliases: ['app', 'shop-app', 'shop-app-1'], internal: true },
       { name: 'shop-copy-0000__lan', aliases: ['app', 'shop-app', 'shop-app-1'], internal: true },
     ]);
   });
 
   it('name what a service has to do without', () => {
-    expect(copyOf(everything).lacks.get('shop-app')).toEqual(
+    expect(isolateOne(everything).lacks.get('shop-app')).toEqual(
       expect.arrayContaining([
         '/run/dbus',
         '/',
@@ -101,7 +101,7 @@ describe('the specs of a copy', () => {
         'a GPU',
       ]),
     );
-    expect(copyOf(service('plain')).lacks.size).toBe(0);
+    expect(isolateOne(service('plain')).lacks.size).toBe(0);
   });
 
   it('have no host path of another machine, but keep its shares and the time zone', () => {
@@ -110,13 +110,13 @@ describe('the specs of a copy', () => {
       { source: '/mnt/nas', target: '/nas', readOnly: false, shared: true },
       { source: '/etc/localtime', target: '/etc/localtime', readOnly: true },
     ];
-    const { specs, lacks } = copyOf(service('app', { binds }), { hasFilesOf: () => false });
+    const { specs, lacks } = isolateOne(service('app', { binds }), { hasFilesOf: () => false });
     expect(specs[0]?.binds?.map(({ source }) => source)).toEqual(['/mnt/nas', '/etc/localtime']);
     expect(lacks.get('shop-app')).toEqual(['/srv/db']);
   });
 
-  it('move a service from the network of its machine to that of the copy', () => {
-    const { specs, lacks } = copyOf(service('hub', { networks: [{ name: 'host', aliases: [] }] }));
+  it('move a service from the network of its machine to that of the test stack', () => {
+    const { specs, lacks } = isolateOne(service('hub', { networks: [{ name: 'host', aliases: [] }] }));
     expect(specs[0]?.networks).toEqual([
       { name: 'shop-copy-0000_default', aliases: ['hub', 'shop-hub', 'shop-hub-1'], internal: true },
     ]);
@@ -180,7 +180,7 @@ describe('the specs of a copy', () => {
   });
 });
 
-describe('the data of a copy', () => {
+describe('the data of a test stack', () => {
   const image = 'volume/image-var-lib-0123abcd';
   const db = service('db', { backup: POLICY, volumes: [volume('shop_rows'), volume('shop_new')] });
 

@@ -48,7 +48,7 @@ function writeFiles(dir: string, files: Files): string {
   return dir;
 }
 
-/** The machine `here` runs a copy of a backup that only `holder` has. Its records and its free space are up to the test. */
+/** The machine `here` runs a test stack of a backup that only `holder` has. Its records and its free space are up to the test. */
 async function setUp(volumes: Readonly<Record<string, Files>>) {
   const machines = new DataMachines();
   const [holder, here] = [machines.add('holder'), machines.add('here')];
@@ -58,7 +58,7 @@ async function setUp(volumes: Readonly<Record<string, Files>>) {
     path: writeFiles(join(real, name), files),
   }));
   const { root } = await holder.trees.capture({ set: 'shop-app.0', parts, previous: null }, never);
-  const copy = {
+  const testStack = {
     name: NAME,
     node: here.id,
     snapshots: [{ set: dataSetOf('shop-app', 0), root, at: 0, sizeBytes: 0, holders: [holder.id] }],
@@ -116,7 +116,7 @@ async function setUp(volumes: Readonly<Record<string, Files>>) {
 
   onTestFinished(() => machines.end());
   const agent = startAgent();
-  records.set(NAME, copy);
+  records.set(NAME, testStack);
 
   function define(service: string, more: Partial<TaskSpec> = {}, writable: string[] = []): TaskSpec {
     const copyOf = { stack: 'shop', task: `shop-${service}`, writable };
@@ -140,7 +140,7 @@ async function setUp(volumes: Readonly<Record<string, Files>>) {
 
   const top = join(here.dir, 'stack-copies');
   return {
-    ...{ machines, holder, here, real, copy, records, dataSets, world, top, startAgent, define, start, ...agent },
+    ...{ machines, holder, here, real, testStack, records, dataSets, world, top, startAgent, define, start, ...agent },
     offsite,
     notify: () => {
       for (const listener of listeners) listener({ type: 'records-changed' });
@@ -153,7 +153,7 @@ async function setUp(volumes: Readonly<Record<string, Files>>) {
 
 const SMALL = { config: { 'a/settings': 'one', other: 'two' } };
 
-describe("the data of a stack's copy", { timeout: 60_000 }, () => {
+describe('the data of a test stack', { timeout: 60_000 }, () => {
   it('is restored once, and is removed only after the record and the containers', async () => {
     const { start, volume, real, records, world, untilRemoved, space } = await setUp(SMALL);
     const { taskId } = await start();
@@ -191,10 +191,10 @@ describe("the data of a stack's copy", { timeout: 60_000 }, () => {
   });
 
   it('is kept by the holders of its backup, and by no other machine', async () => {
-    const { startAgent, holder, users, copy, records } = await setUp(SMALL);
+    const { startAgent, holder, users, testStack, records } = await setUp(SMALL);
     const kept = async ([user]: readonly BlobUser[]) => [...((await user?.snapshots?.())?.roots ?? [])];
     const onHolder = startAgent(holder).users;
-    expect([await kept(onHolder), await kept(users)]).toEqual([[copy.snapshots[0]?.root], []]);
+    expect([await kept(onHolder), await kept(users)]).toEqual([[testStack.snapshots[0]?.root], []]);
     records.clear();
     expect(await kept(onHolder)).toEqual([]);
   });
@@ -209,13 +209,13 @@ describe("the data of a stack's copy", { timeout: 60_000 }, () => {
   });
 
   it("is restored from an off-site snapshot with another cluster's key, whose damage is recognised", async () => {
-    const { start, service, here, copy, records, machines, real, offsite, volume } = await setUp(SMALL);
+    const { start, service, here, testStack, records, machines, real, offsite, volume } = await setUp(SMALL);
     const dataKeys = [new Uint8Array(32).fill(9)];
     const vault = machines.add('vault', { dataKeys });
     const parts = [{ name: 'volume/config', path: join(real, 'config') }];
     const { root } = await vault.trees.capture({ set: 'shop-app.0', parts, previous: null }, never);
-    const snapshots = copy.snapshots.map((one) => ({ ...one, root, holders: [], target: 'vault' }));
-    records.set(NAME, { ...copy, snapshots });
+    const snapshots = testStack.snapshots.map((one) => ({ ...one, root, holders: [], target: 'vault' }));
+    records.set(NAME, { ...testStack, snapshots });
     offsite.snapshots = async () => [{ at: 0, root, dataKeys }];
     offsite.chunks = () => Promise.reject(new Error('the target does not answer'));
     await expect(start()).rejects.toThrow('does not answer');
@@ -245,13 +245,15 @@ describe("the data of a stack's copy", { timeout: 60_000 }, () => {
   });
 
   it('needs spare room for a database, and makes nothing give way', async () => {
-    const { start, service, here, copy, world, space } = await setUp({ db: { PG_VERSION: '17', base: 100 * MIB } });
+    const { start, service, here, testStack, world, space } = await setUp({
+      db: { PG_VERSION: '17', base: 100 * MIB },
+    });
     const trash = { kind: 'trash', id: 'old', bytes: 40 * GIB, release: () => expect.unreachable() } as const;
     space.register({ kinds: ['trash'], list: async () => [trash] });
-    expect(await service.whyNoRoom(here.id, copy, never)).toBeUndefined();
+    expect(await service.whyNoRoom(here.id, testStack, never)).toBeUndefined();
     // The reserve and its margin are 6 GiB.
     world.freeBytes = 6 * GIB + 200 * MIB;
-    expect(await service.whyNoRoom(here.id, copy, never)).toMatch(/has 200 MiB of spare disk space.* needs 264\b/);
+    expect(await service.whyNoRoom(here.id, testStack, never)).toMatch(/has 200 MiB of spare disk space.* needs 264\b/);
     await expect(start()).rejects.toThrow('spare disk space');
   });
 
@@ -294,7 +296,7 @@ describe("the data of a stack's copy", { timeout: 60_000 }, () => {
   );
 });
 
-describe("the host paths of a stack's copy", { timeout: 60_000 }, () => {
+describe('the host paths of a test stack', { timeout: 60_000 }, () => {
   /** The directory that the engine would mount at `target`. */
   async function viewOf({ spec, sharedVolumes }: DesiredReplica, target: string): Promise<string> {
     const volume = spec.volumes.find(({ path }) => path === target);

@@ -5,9 +5,9 @@ import { secretValue } from '#features/applications/secrets/service.ts';
 import { offsiteSpecs } from '#features/applications/test-stacks/service/offsite-specs.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
-import { COPY, PIN } from './site.ts';
+import { TEST_STACK, PIN } from './site.ts';
 
-it("reads another cluster's snapshot, and gives the copy its own secrets only where this cluster's differ", async () => {
+it("reads another cluster's snapshot, and gives the test stack its own secrets only where this cluster's differ", async () => {
   const { ctx, state, call } = await recordsApi(14);
   const dataKeys = [new Uint8Array(32).fill(7)];
   const names = ['same', 'changed', 'gone'];
@@ -24,9 +24,9 @@ it("reads another cluster's snapshot, and gives the copy its own secrets only wh
   const web = task('shop-web', { env: sealEnv(dataKeys, 'shop', { WORD: 'old' }), secrets: names });
   const saved = { at: 1, dataKeys, records, tasks: [{ ...web, pins: [PIN] }, task('shop-db', {})] };
 
-  const { specs, values = [], notes } = await offsiteSpecs(ctx, { stack: 'shop', copy: COPY }, saved);
-  expect(values.map(({ name }) => name)).toEqual([`${COPY}_changed`, `${COPY}_gone`]);
-  await storeValues(ctx, COPY, { tasks: [], values: [...values] }, false);
+  const { specs, values = [], notes } = await offsiteSpecs(ctx, { stack: 'shop', testStack: TEST_STACK }, saved);
+  expect(values.map(({ name }) => name)).toEqual([`${TEST_STACK}_changed`, `${TEST_STACK}_gone`]);
+  await storeValues(ctx, TEST_STACK, { tasks: [], values: [...values] }, false);
   const { env = {}, secrets = [], imagePins } = specs[0] ?? {};
   expect(
     secrets.map(({ source, target }) => [target, `${secretValue(state, ctx.dataKeys, 'secret', source)}`]),

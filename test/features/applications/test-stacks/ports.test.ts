@@ -11,7 +11,7 @@ import { SILENT_LOG } from '#ports/log.ts';
 import { freePort } from '#test/fixtures/free-port.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
-import { COPY, testStackSite, N1, N2 } from './site.ts';
+import { TEST_STACK, testStackSite, N1, N2 } from './site.ts';
 
 const service = (fields: object): TaskSpec =>
   taskSpec({ name: 'shop-web', service: 'web', runtime: 'docker', ...fields });
@@ -25,18 +25,18 @@ it.each([
   ["Caddy's label", { labels: { 'caddy.reverse_proxy': '{{upstreams 82}}' } }, [[82, true]]],
   ['a label that is no port', { labels: { 'traefik.http.services.a.loadbalancer.server.port': 'x' } }, []],
   ['a port that is only exposed', { expose: ['6379'] }, []],
-])('a copy has the ports that clients use: %s', (_, fields, expected) =>
+])('a test stack has the ports that clients use: %s', (_, fields, expected) =>
   expect(wantedPorts(service(fields), [])).toEqual(
     expected.map(([container, isProxied]) => ({ container, isProxied })),
   ),
 );
 
-describe('the ports of a copy', () => {
+describe('the ports of a test stack', () => {
   async function choose(publish: NonNullable<TestStackRequest['publish']>, version = 15) {
     const { ctx } = await recordsApi(version);
     const real = service({ ports: [port(80)], domains: [{ name: 'a.test', port: 81 }] });
-    const copy = service({ name: `${COPY}-web`, copyOf: { stack: 'shop', task: 'shop-web' } });
-    return await choosePorts(ctx, { publish }, [real], [copy]);
+    const isolated = service({ name: `${TEST_STACK}-web`, copyOf: { stack: 'shop', task: 'shop-web' } });
+    return await choosePorts(ctx, { publish }, [real], [isolated]);
   }
 
   it('are on loopback, also those that are asked for, unless an address is given', async () => {
@@ -70,9 +70,13 @@ describe('the ports of a copy', () => {
   it('are open only on the machine where it was started, and until it ends', async () => {
     const { state } = await testStackSite(true);
     const host = await freePort();
-    const ports = [{ task: `${COPY}-web`, service: 'web', container: 80, hostIp: '127.0.0.1', host, isProxied: false }];
-    const copies = new Map([[COPY, { ...(testStacks.get(state, COPY) as TestStack), startedOn: N1, ports }]]);
-    state.tables.set(testStacks.prefix, copies);
+    const ports = [
+      { task: `${TEST_STACK}-web`, service: 'web', container: 80, hostIp: '127.0.0.1', host, isProxied: false },
+    ];
+    const records = new Map([
+      [TEST_STACK, { ...(testStacks.get(state, TEST_STACK) as TestStack), startedOn: N1, ports }],
+    ]);
+    state.tables.set(testStacks.prefix, records);
     expect(isUnused(state, host)).toBe(false);
     async function errorAfter(relays: ReturnType<typeof createRelays>): Promise<string | undefined> {
       onTestFinished(async () => void (await relays.close()));
@@ -84,7 +88,7 @@ describe('the ports of a copy', () => {
     const starter = createRelays(() => state, N1, SILENT_LOG);
     // These records have no service network, so it accepts the connection and has nowhere to relay it to.
     expect(await errorAfter(starter)).toBe('ECONNRESET');
-    copies.clear();
+    records.clear();
     expect(await errorAfter(starter)).toBe('ECONNREFUSED');
   });
 });

@@ -24,7 +24,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { admit, assign, end, HOUR, init, START, submit } from '#test/core/state/fixtures.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
 
-const COPY = 'shop-copy-0000';
+const TEST_STACK = 'shop-copy-0000';
 const SPECS = ['db', 'app'].map((service) =>
   taskSpec({
     ...{ name: `shop-${service}`, stack: 'shop', service, runtime: 'docker', image: service },
@@ -48,19 +48,19 @@ function cluster(realSpecs = SPECS) {
     recreate: false,
     remove: [],
   });
-  const begin = (fields = {}, name = COPY) => {
-    const names = { stack: 'shop', copy: name, node: nodeId('n2') };
+  const begin = (fields = {}, name = TEST_STACK) => {
+    const names = { stack: 'shop', testStack: name, node: nodeId('n2') };
     const { specs } = isolate(realSpecs, [], {
       ...names,
       hasFilesOf: () => true,
       memoryOf: () => 0,
       hostnameOf: () => undefined,
     });
-    const copy = {
+    const testStack = {
       ...{ name, stack: 'shop', purpose: 'look', node: 'n2', createdAt: START, expiresAt: START + HOUR },
       ...{ absent: [], term: 1, snapshots: [], parts: [], notes: [], ...fields },
     };
-    return send('stack-copy.begin', { copy, deployment: deployment(name, specs) });
+    return send('stack-copy.begin', { copy: testStack, deployment: deployment(name, specs) });
   };
   let steps = CONTROLLERS.map((one) => one.create());
   function wait(ms: number): void {
@@ -86,54 +86,55 @@ function cluster(realSpecs = SPECS) {
     [...state.tables].flatMap(([prefix, table]) => [...table.keys()].map((key) => `${prefix}/${key}`)).sort();
   return {
     ...{ state, world, run, send, begin, wait, changeMaster, records, deployment },
-    ending: () => (testStacks.get(state, COPY) ? undefined : state.events.at(-1)?.message.split('has ended: ')[1]),
+    ending: () =>
+      testStacks.get(state, TEST_STACK) ? undefined : state.events.at(-1)?.message.split('has ended: ')[1],
   };
 }
 
-describe("a copy's records", () => {
+describe("a test stack's records", () => {
   it.each([
-    ['stack-copy.end', { name: COPY, reason: 'x' }],
-    ['stack.remove', { name: COPY, data: false }],
-    ['stack.remove', { name: COPY, data: true }],
+    ['stack-copy.end', { name: TEST_STACK, reason: 'x' }],
+    ['stack.remove', { name: TEST_STACK, data: false }],
+    ['stack.remove', { name: TEST_STACK, data: true }],
   ])('are all gone after %s %j, and the real ones are the same', (name, body) => {
     const c = cluster();
     const before = [c.records(), [...c.state.tasks.values()]];
     expect(c.begin()).toEqual({ ok: true });
-    expect(stackTasks(c.state, COPY)).toHaveLength(2);
+    expect(stackTasks(c.state, TEST_STACK)).toHaveLength(2);
     expect(c.send(name, body)).toEqual({ ok: true });
     expect([c.records(), [...c.state.tasks.values()]]).toEqual(before);
   });
 
   it('never take the name of a stack, and ending such a name leaves that stack alone', () => {
     const c = cluster();
-    const spec = taskSpec({ name: 'other', stack: COPY });
-    c.send('stack.deploy', c.deployment(COPY, [spec]));
+    const spec = taskSpec({ name: 'other', stack: TEST_STACK });
+    c.send('stack.deploy', c.deployment(TEST_STACK, [spec]));
     expect(c.begin()).toMatchObject({ ok: false, code: 'name_in_use' });
-    c.send('stack-copy.end', { name: COPY, reason: 'it could not begin' });
-    expect(stacks.get(c.state, COPY)).toBeDefined();
+    c.send('stack-copy.end', { name: TEST_STACK, reason: 'it could not begin' });
+    expect(stacks.get(c.state, TEST_STACK)).toBeDefined();
     expect(taskNamed(c.state, 'other')).toBeDefined();
   });
 
   it('are limited in number', () => {
     const c = cluster();
-    for (let i = 0; i < TEST_STACK_LIMITS.copies; i++) expect(c.begin({}, `shop-copy-${i}`)).toEqual({ ok: true });
+    for (let i = 0; i < TEST_STACK_LIMITS.testStacks; i++) expect(c.begin({}, `shop-copy-${i}`)).toEqual({ ok: true });
     expect(c.begin()).toMatchObject({ ok: false, code: 'limit' });
   });
 
   it.each([
-    { stack: COPY },
-    { networks: [{ name: `${COPY}_default`, aliases: [] }] },
-    { group: `${COPY}-db`, onPartition: 'stop' },
-    { runsWith: `${COPY}-db` },
+    { stack: TEST_STACK },
+    { networks: [{ name: `${TEST_STACK}_default`, aliases: [] }] },
+    { group: `${TEST_STACK}-db`, onPartition: 'stop' },
+    { runsWith: `${TEST_STACK}-db` },
   ])('refuse a task with %j', (fields) => {
     const c = cluster();
     c.begin();
     const refusal = c.run(submit('guest', { runtime: 'docker', image: 'x', ...fields } as never));
-    expect(refusal).toMatchObject({ ok: false, reason: expect.stringContaining('isolated copy') });
+    expect(refusal).toMatchObject({ ok: false, reason: expect.stringContaining('isolated test stack') });
   });
 });
 
-describe('the end of a copy', () => {
+describe('the end of a test stack', () => {
   it("comes after its lifetime, whatever the master's wall clock says", () => {
     const c = cluster();
     c.world.wallOffset = 5 * HOUR;
@@ -203,7 +204,7 @@ describe('checks', () => {
     c.send('stack-check.finish', { stack: 'shop', id, result: { outcome, at: 0, reason: '', notes: [] } });
   }
 
-  it('run one at a time for a stack, and a cancelled one leaves neither a copy nor a result', () => {
+  it('run one at a time for a stack, and a cancelled one leaves neither a test stack nor a result', () => {
     const c = cluster();
     const before = c.records();
     c.send('stack-check.request', { stack: 'shop', request });
@@ -252,26 +253,26 @@ describe('checks', () => {
   });
 });
 
-describe('the judgement of a copy', () => {
+describe('the judgement of a test stack', () => {
   function judge(reports: Record<string, object>, elapsedMs: number, ended?: 'finished' | 'failed', specs = SPECS) {
     const c = cluster(specs);
     c.begin();
-    const task = (service: string) => taskNamed(c.state, `${COPY}-${service}`) as TaskRecord;
+    const task = (service: string) => taskNamed(c.state, `${TEST_STACK}-${service}`) as TaskRecord;
     const g = task('db').slots[0]?.generation.g ?? 0;
     for (const service of ['db', 'app']) expect(c.run(assign(task(service).id, 0, g + 1, 'n2'))).toEqual({ ok: true });
     if (ended) c.run(end(task('db').id, 0, g + 1, ended));
-    const copies = ['db', 'app'].map((service) => ({
+    const replicas = ['db', 'app'].map((service) => ({
       ...{ taskId: task(service).id, slot: 0, generation: task(service).slots[0]?.generation },
       ...{ state: 'running', health: 'healthy', startedAt: 1, exitCode: null, restarts: 0, error: '' },
       ...reports[service],
     }));
     const observer = {
       state: c.state,
-      facts: new Map([['n2', { copies }]]),
+      facts: new Map([['n2', { copies: replicas }]]),
       isAlive: () => true,
       elapsed: () => elapsedMs,
     };
-    const findings = findingsOf(observer as never, stackTasks(c.state, COPY));
+    const findings = findingsOf(observer as never, stackTasks(c.state, TEST_STACK));
     return [
       ...findings.map(({ task, phase }) => `${task.spec.service} ${phase}`),
       ...(isFinal(findings) ? ['final'] : []),

@@ -10,7 +10,7 @@ import { assign, type Draft, START } from '#test/core/state/fixtures.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
 
-export const COPY = 'shop-copy-ab12';
+export const TEST_STACK = 'shop-copy-ab12';
 export const [N1, N2] = [nodeId('n1'), nodeId('n2')];
 export const PIN = {
   platform: 'linux/amd64',
@@ -23,7 +23,7 @@ export const PIN = {
 export const META = { by: N1, at: wallMs(START) };
 
 /**
- * The records of three machines, in which the task `web` of the stack COPY is assigned to n2. If `isTestStack` is false, that is an
+ * The records of three machines, in which the task `web` of the stack TEST_STACK is assigned to n2. If `isTestStack` is false, that is an
  * ordinary stack with the same spec, which shows what the rest of the product would otherwise make of it.
  */
 export async function testStackSite(
@@ -53,13 +53,13 @@ export async function testStackSite(
   const spec = { ...isolated, constraints: [...isolated.constraints], ...fields };
   const times = { term: 1, createdAt: START, expiresAt: START + 3_600_000 };
   const lists = { absent: [], snapshots: [], parts: [], notes: [] };
-  const copy = { name: COPY, stack: 'shop', purpose: 'look' as const, node: N2, ...times, ...lists };
-  const specs = [specOf(COPY, { ...spec, copyOf: { stack: 'shop', task: 'shop-web' } })];
-  if (isTestStack) run(beginTestStack.create(META, { copy, deployment: deployment(COPY, specs) }));
-  else deploy(COPY, spec);
-  place(COPY, 'n2');
+  const testStack = { name: TEST_STACK, stack: 'shop', purpose: 'look' as const, node: N2, ...times, ...lists };
+  const specs = [specOf(TEST_STACK, { ...spec, copyOf: { stack: 'shop', task: 'shop-web' } })];
+  if (isTestStack) run(beginTestStack.create(META, { copy: testStack, deployment: deployment(TEST_STACK, specs) }));
+  else deploy(TEST_STACK, spec);
+  place(TEST_STACK, 'n2');
 
-  const web = task(`${COPY}-web`);
+  const web = task(`${TEST_STACK}-web`);
   const running = { state: 'running', health: 'none', restarts: 0, error: '', ports: [], startedAt: 1, handle: 'c' };
   const fact = { taskId: web.id, slot: 0, generation: web.slots[0]?.generation, ...running, ...replica } as ReplicaFact;
   const facts = new Map<typeof N1, NodeFacts>(

@@ -6,19 +6,19 @@ import { toTaskOrgError } from '#model/errors.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { Permit } from '#services/api/context.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
-import { COPY, testStackSite, PIN } from './site.ts';
+import { TEST_STACK, testStackSite, PIN } from './site.ts';
 
 const BINDS = { binds: [{ source: '/srv', target: '/srv', readOnly: true }] };
 const SECRETS = {
   own: { stack: 'shop' },
-  earlier: { stack: COPY, versionOf: 'shop_key' },
+  earlier: { stack: TEST_STACK, versionOf: 'shop_key' },
   external: {},
-  offsite: { stack: COPY, versionOf: `${COPY}_key` },
+  offsite: { stack: TEST_STACK, versionOf: `${TEST_STACK}_key` },
 };
 
-/** A token for `stack`, in a cluster with the stack `shop` and its copy. */
-async function token(stack: string, copy: Partial<TaskSpec> = {}, real: Partial<TaskSpec> = {}) {
-  const site = await testStackSite(true, copy);
+/** A token for `stack`, in a cluster with the stack `shop` and its test stack. */
+async function token(stack: string, isolated: Partial<TaskSpec> = {}, real: Partial<TaskSpec> = {}) {
+  const site = await testStackSite(true, isolated);
   site.deploy('shop', real);
   const scope: Scope = {
     stacks: [stack],
@@ -43,7 +43,7 @@ async function token(stack: string, copy: Partial<TaskSpec> = {}, real: Partial<
     }
   }
   const sees = (route: string, item: object): boolean =>
-    JSON.stringify(LIMITED_ROUTES[route]?.filter?.(scope, { items: [item] } as never)).includes(COPY);
+    JSON.stringify(LIMITED_ROUTES[route]?.filter?.(scope, { items: [item] } as never)).includes(TEST_STACK);
   return { ask, sees };
 }
 
@@ -59,25 +59,25 @@ it.each([
   ['shop', true],
   ['blog', false],
   ['shop-copy', false],
-  [COPY, false],
-])('a token for %s may use the copies of shop: %s', async (stack, isAllowed) => {
+  [TEST_STACK, false],
+])('a token for %s may use the test stacks of shop: %s', async (stack, isAllowed) => {
   const { ask, sees } = await token(stack);
   const answer = expect.stringContaining(isAllowed ? 'allowed' : "outside this token's stacks");
-  for (const route of OF_TEST_STACK) expect(ask(route, COPY), route).toEqual(answer);
+  for (const route of OF_TEST_STACK) expect(ask(route, TEST_STACK), route).toEqual(answer);
   expect(OF_STACK).toHaveLength(7);
   for (const route of OF_STACK) expect(ask(route, 'shop'), route).toEqual(answer);
-  expect(ask('GET /v1/copies/:name', 'shop-copy-0000'), 'a copy that has ended').toEqual(answer);
-  expect(sees('GET /v1/copies', { name: COPY, stack: 'shop' })).toBe(isAllowed);
-  expect(sees('GET /v1/stacks', { name: COPY })).toBe(isAllowed);
-  expect(sees('GET /v1/tasks', { stack: COPY })).toBe(isAllowed);
+  expect(ask('GET /v1/copies/:name', 'shop-copy-0000'), 'a test stack that has ended').toEqual(answer);
+  expect(sees('GET /v1/copies', { name: TEST_STACK, stack: 'shop' })).toBe(isAllowed);
+  expect(sees('GET /v1/stacks', { name: TEST_STACK })).toBe(isAllowed);
+  expect(sees('GET /v1/tasks', { stack: TEST_STACK })).toBe(isAllowed);
 });
 
-it('a stack that is read-only for the token cannot be copied, and its copy can be ended but not entered', async () => {
+it('a stack that is read-only for the token cannot be tried, and its test stack can be ended but not entered', async () => {
   const { ask } = await token('shop', {}, BINDS);
-  expect([ask(BEGIN, 'shop'), ask(EXEC, COPY), ask('POST /v1/copies/:name/links', COPY)]).toEqual(
+  expect([ask(BEGIN, 'shop'), ask(EXEC, TEST_STACK), ask('POST /v1/copies/:name/links', TEST_STACK)]).toEqual(
     Array(3).fill(expect.stringContaining('/srv')),
   );
-  expect(ask('DELETE /v1/copies/:name', COPY)).toBe('allowed');
+  expect(ask('DELETE /v1/copies/:name', TEST_STACK)).toBe('allowed');
 });
 
 it.each([
@@ -85,21 +85,21 @@ it.each([
   [{ secrets: [{ source: 'own' }, { source: 'earlier' }] }, 'allowed'],
   [{ secrets: [{ source: 'external' }] }, 'the secret external'],
   [{ secrets: [{ source: 'offsite' }] }, 'the secret offsite'],
-])('exec in a copy with %j, which the stack no longer has: %s', async (fields, answer) =>
-  expect((await token('shop', fields)).ask(EXEC, COPY)).toContain(answer),
+])('exec in a test stack with %j, which the stack no longer has: %s', async (fields, answer) =>
+  expect((await token('shop', fields)).ask(EXEC, TEST_STACK)).toContain(answer),
 );
 
-it('gains no earlier access, no off-site snapshot and no deployment by a copy', async () => {
+it('gains no earlier access, no off-site snapshot and no deployment through a test stack', async () => {
   const { ask } = await token('shop');
   const then = (fields: object) => [taskSpec({ name: 'shop-web', stack: 'shop', runtime: 'docker', ...fields })];
   expect(ask(BEGIN, 'shop', {}, then({}))).toBe('allowed');
   expect(ask(BEGIN, 'shop', {}, then(BINDS))).toContain('/srv is a path of the machine');
   expect(ask(BEGIN, 'shop', { offsite: true })).toContain('cannot read off-site snapshots');
   for (const route of ['PUT /v1/stacks/:name', 'POST /v1/stacks/:name/runs'])
-    expect(ask(route, COPY)).toContain('is a temporary copy');
+    expect(ask(route, TEST_STACK)).toContain('is a test stack');
 });
 
-it("may pull its stack's tag while a copy runs", async () =>
+it("may pull its stack's tag while a test stack runs", async () =>
   expect((await token('shop', { imagePins: [PIN] })).ask('POST /v1/images/pull', '', { image: 'shop:1' })).toBe(
     'allowed',
   ));

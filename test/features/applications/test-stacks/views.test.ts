@@ -6,7 +6,7 @@ import { testStackViews } from '#features/applications/test-stacks/views.ts';
 import { alert, checkAlerts } from '#features/monitoring/alerts/conditions.ts';
 import type { Alert } from '#features/monitoring/alerts/model.ts';
 import { HOUR, START } from '#test/core/state/fixtures.ts';
-import { COPY, testStackSite } from './site.ts';
+import { TEST_STACK, testStackSite } from './site.ts';
 
 const base = { id: 1, at: START - HOUR, notes: [], isScheduled: true };
 const PASSED: CheckResult = { ...base, at: START - 5 * HOUR, outcome: 'passed', reason: '' };
@@ -45,14 +45,14 @@ it.each([
   expect(status.problems).toHaveLength(kinds.length);
 });
 
-it('names the service, the reason and the logs of a failure, and lists the copies', async () => {
+it('names the service, the reason and the logs of a failure, and lists the test stacks', async () => {
   const { status, lines, alerts, metrics } = await shown([PASSED, FAILED]);
   const [problem, next] = ['db did not start from its backups: exit code 1', 'task-org try shop --logs'];
   expect(status.problems).toEqual([{ kind: 'check', name: 'shop', problem, next }]);
   expect(alerts).toMatchObject([
     { subject: 'shop', message: `stack shop: it failed the check of its backups. Next: ${next}` },
   ]);
-  expect(lines[1]).toBe(`Copies    ${COPY} of shop, on n2, ends within 1h`);
+  expect(lines[1]).toBe(`Trying    test stack ${TEST_STACK} of shop, on n2, ends within 1h`);
   const listed = readFileSync('docs/metrics.md', 'utf8').match(/(?<=^\| `)taskorg_stack_check_\w+/gm);
   expect(metrics?.match(/(?<=^# TYPE )\w+/gm)).toEqual(listed);
   expect(metrics).toContain('taskorg_stack_check_failed{stack="shop"} 1');

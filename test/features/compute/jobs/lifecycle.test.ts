@@ -5,8 +5,8 @@ import { type Draft, end, START, update } from '#test/core/state/fixtures.ts';
 import { Bed, parsed } from './bed.ts';
 
 function report(bed: Bed, name: string, fact: object): void {
-  const copies = [{ taskId: bed.taskId(name), generation: { epoch: 1, g: 1 }, ...fact }];
-  Object.assign(bed.facts.get(bed.view(name).tasks[0]?.node ?? '') ?? {}, { copies });
+  const replicas = [{ taskId: bed.taskId(name), generation: { epoch: 1, g: 1 }, ...fact }];
+  Object.assign(bed.facts.get(bed.view(name).tasks[0]?.node ?? '') ?? {}, { copies: replicas });
 }
 
 test('a failed task ends its siblings, and the job is retried after its delay', () => {

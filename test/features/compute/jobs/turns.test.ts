@@ -66,8 +66,10 @@ test("the next job is not judged by the previous job's replica", () => {
   bed.tick();
   complete(bed, 'failed');
   const { generation } = holder(bed)?.slots[0] ?? {};
-  const copies = [{ taskId: holder(bed)?.id, generation, state: 'failed', startedAt: null, error: 'no such command' }];
-  Object.assign(bed.facts.get('n1') ?? {}, { copies });
+  const replicas = [
+    { taskId: holder(bed)?.id, generation, state: 'failed', startedAt: null, error: 'no such command' },
+  ];
+  Object.assign(bed.facts.get('n1') ?? {}, { copies: replicas });
   bed.tick();
   bed.tick();
   expect(bed.states('b')).toBe('running');

@@ -37,11 +37,11 @@ export function fakeCluster() {
   }
   const content = (bytes = 100): ChunkId => put(sealing.seal(randomBytes(bytes)));
 
-  /** A snapshot with a root, a branch, and a leaf for each chunk. */
+  /** A snapshot with a root, an inner node, and a leaf for each chunk. */
   function backup(contents = [content()]) {
     const leaves = contents.map((id) => put(sealing.seal(encodeIndex('leaf', { chunks: digestsOf([id]), rows: [] }))));
-    const branch = put(sealing.seal(encodeIndex('branch', { below: digestsOf(leaves) })));
-    const parts = [{ name: 'volume/data', level: 1, below: digestsOf([branch]), leftOut: 0 }];
+    const inner = put(sealing.seal(encodeIndex('branch', { below: digestsOf(leaves) })));
+    const parts = [{ name: 'volume/data', level: 1, below: digestsOf([inner]), leftOut: 0 }];
     const root = put(sealing.seal(encodeIndex('root', { parts, files: 1, sizeBytes: 100 })));
     return { root, at: view.at, files: 1, sizeBytes: 100, holders: ['down', 'up'] };
   }

@@ -113,7 +113,7 @@ function site(version = 9) {
 
 const DATA = { volumes: ['data:/data'] };
 
-describe('the off-site copy', () => {
+describe('the off-site snapshot', () => {
   it('adds nothing to a cluster without a target, which would lose everything', async () => {
     const s = site();
     s.task('db', DATA);

@@ -198,7 +198,7 @@ export class World {
   }
 
   #view(): ControllerContext {
-    const copiesOn = (node: string) =>
+    const replicasOn = (node: string) =>
       [...this.replicas].flatMap(([taskId, { node: on, isHealthy, ...replica }]) => {
         const health = isHealthy ? 'healthy' : 'starting';
         const crash = this.isCrashing && taskId === 'app' && replica.version === 1 && { state: 'backoff', restarts: 5 };
@@ -211,7 +211,7 @@ export class World {
       state: this.state,
       self: nodeId(this.master),
       wall: START + this.now,
-      facts: new Map([...this.alive].map((node) => [node, { arch: 'x64', copies: copiesOn(node) }])),
+      facts: new Map([...this.alive].map((node) => [node, { arch: 'x64', copies: replicasOn(node) }])),
       members: new Map(NODES.map((node) => [node, { status: isAlive(node) ? 'alive' : 'dead' }])),
       isAlive,
       condition: (node: string) => ({ kind: isAlive(node) ? 'ok' : 'lost' }),

@@ -37,9 +37,12 @@ async function machine() {
   await once(admin.listen(socket), 'listening');
   onTestFinished(() => void admin.close());
   const taskId = taskNamed(state, PROXY_TASK)?.id;
-  const copies = [{ taskId, slot: 0, generation: { epoch: 1, g: 1 }, state: 'running' }];
+  const replicas = [{ taskId, slot: 0, generation: { epoch: 1, g: 1 }, state: 'running' }];
   const post = vi.fn();
-  const driver = { post, peer: { state: () => state, self: 'n1', facts: () => new Map([['n1', { copies }]]) } };
+  const driver = {
+    post,
+    peer: { state: () => state, self: 'n1', facts: () => new Map([['n1', { copies: replicas }]]) },
+  };
   const dns = async () => ({ domain: 'internal', server: { host: '127.0.0.1', port: 53 } });
   function startAgent(): LocalProxy {
     const ctx = { ...api, dataDir, driver, onHostChanged: () => {} };

@@ -56,8 +56,8 @@ function cluster({ faults, replicasOn = [1, 2, 3], unhealthyOn, spec }: Scene, o
       address: `10.0.0.${i}`,
       ports: [{ container: 80, host: 30_000, protocol: 'tcp' }],
     };
-    const copies = replicasOn.includes(i) ? [replica] : [];
-    return { addresses: [`/ip4/192.0.2.${i}`], problems: [], copies, faults: faults[i] && [faults[i]] };
+    const replicas = replicasOn.includes(i) ? [replica] : [];
+    return { addresses: [`/ip4/192.0.2.${i}`], problems: [], copies: replicas, faults: faults[i] && [faults[i]] };
   };
   const facts = new Map([1, 2, 3].map((i) => [nodeId(`n${i}`), factsOf(i) as unknown as NodeFacts]));
   const input = { self: nodeId(`n${observer}`), state, facts, members: new Map() };

@@ -177,7 +177,7 @@ export async function whileDiskLasts<T>(
   const watch = async (): Promise<never> => {
     for (const deadline = performance.now() + timeoutMs; (await spaceAt(dataDir)).roomBytes > 0;) {
       if (performance.now() > deadline)
-        throw new TaskOrgError('timeout', `the copy has not ended in ${Math.round(timeoutMs / 1000)} s`, {
+        throw new TaskOrgError('timeout', `copying has not ended in ${Math.round(timeoutMs / 1000)} s`, {
           hint: 'task-org status shows whether a volume waits for another machine; then run this again',
         });
       await delay(WATCH_MS, undefined, { signal: within });

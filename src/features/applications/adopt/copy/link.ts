@@ -9,7 +9,7 @@ interface Duplex {
   write(bytes: Uint8Array): unknown;
 }
 
-/** The messages between the two machines of a copy, which take turns. An error frame ends the exchange. */
+/** The messages between the two machines of a transfer, which take turns. An error frame ends the exchange. */
 export class Link {
   readonly #frames: ReturnType<typeof splitFrames>;
   readonly #stream: Duplex;
@@ -22,7 +22,7 @@ export class Link {
   /** Sends `message`, if there is one, and returns the next message of the other machine. */
   async exchange(message?: Uint8Array | string): Promise<Uint8Array> {
     const lost = (cause?: unknown): never => {
-      throw new TaskOrgError('unreachable', 'the connection to the other machine of the copy has ended', { cause });
+      throw new TaskOrgError('unreachable', 'the connection to the other machine of the transfer has ended', { cause });
     };
     if (message !== undefined)
       await Promise.resolve(this.#stream.write(encodeFrame(FRAME.stdout, message))).catch(lost);

@@ -45,7 +45,7 @@ export function chooseLive(state: ClusterState, stack: string, isAll: boolean): 
       !hasBackups(state.dataSets.get(set))
     )
       throw new TaskOrgError('refused', `${set} has data, but neither a backup nor a task that could read it`, {
-        hint: 'run task-org up with its service first; after an eject, only that Docker and the off-site copy have the files',
+        hint: 'run task-org up with its service first; after an eject, only that Docker and the off-site snapshots have the files',
       });
   return stackTasks(state, stack).flatMap(({ spec: { name, backup }, slots }) =>
     slots.flatMap(({ slot, state: slotState }) => {

@@ -7,7 +7,7 @@ import { type Additions, MAX_NEEDS_PER_COMMAND } from '#features/cluster/capacit
 import { engineApi } from '../docker/containers.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 
-// Measures a project under Docker, so that its copies go to a machine with room from the start.
+// Measures a project under Docker, so that the copies of its volumes go to a machine with room from the start.
 
 const STATS_TIMEOUT_MS = 10_000;
 /** The mean CPU usage of a container younger than this mostly reflects its start, and is ignored. */

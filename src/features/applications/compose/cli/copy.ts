@@ -97,9 +97,9 @@ async function* download(client: ApiClient, route: string): AsyncGenerator<Uint8
   try {
     yield* response as AsyncIterable<Uint8Array>;
   } catch (cause) {
-    throw new TaskOrgError('unreachable', 'the copy was interrupted before its end', {
+    throw new TaskOrgError('unreachable', 'the transfer was interrupted before its end', {
       cause,
-      hint: 'run it again; a copy also ends when the replica stops, or when nothing is read for a minute',
+      hint: 'run it again; a transfer also ends when the replica stops, or when nothing is read for a minute',
     });
   }
 }

@@ -40,7 +40,7 @@ const REPLICATION: Column<Pick<SlotView, 'replication'>> = {
   value: ({ replication }) => (replication ? summarizeReplication(replication) : ''),
 };
 
-const TEST_STACK_OF: Column<StackView> = { title: 'COPY OF', value: ({ copyOf = '' }) => copyOf };
+const TEST_STACK_OF: Column<StackView> = { title: 'TEST STACK OF', value: ({ copyOf = '' }) => copyOf };
 
 const STATUSES = ['paused', 'restarting', 'removing', 'running', 'dead', 'created', 'exited'];
 

@@ -30,7 +30,7 @@ export function projectInFolder(options: LoadOptions): Project | undefined {
   return unlessInvalid(() => loadProject(options));
 }
 
-/** Of the deployed stack, or else of its stored files. A temporary copy has none. */
+/** Of the deployed stack, or else of its stored files. A test stack has none. */
 export async function originOf(client: ApiClient, name: string): Promise<Origin | undefined> {
   const stack = await fetchStack(client, name).catch(ignoreNotFound);
   if (stack?.copyOf !== undefined) return undefined;

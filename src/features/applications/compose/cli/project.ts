@@ -139,7 +139,7 @@ export { unlessInvalid };
 export const projectName = async (compose: Command): Promise<string> => findProjectName(await loadOptions(compose));
 export const stackRoute = (name: string): string => `/v1/stacks/${encodeURIComponent(name)}`;
 
-/** Whether the stack is a temporary copy, which has nothing to do with the files here. A failure shows in the request that follows. */
+/** Whether the stack is a test stack, which has nothing to do with the files here. A failure shows in the request that follows. */
 export async function isTestStack(client: ApiClient, name: string): Promise<boolean> {
   const listing = await client.get<{ items: StackView[] }>('/v1/stacks').catch(() => undefined);
   return listing?.items.some((stack) => stack.name === name && stack.copyOf !== undefined) === true;

@@ -137,8 +137,8 @@ function wasInterrupted(state: ClusterState, task: TaskRecord): boolean {
 /** A replica is listed until its last backup is recorded. */
 const hasReplica = (ctx: ControllerContext, { id }: TaskRecord): boolean =>
   [...ctx.facts].some(
-    ([node, { copies }]) =>
-      ctx.isAlive(node) && copies.some((c) => c.taskId === id && c.state !== 'finished' && c.state !== 'failed'),
+    ([node, { copies: replicas }]) =>
+      ctx.isAlive(node) && replicas.some((c) => c.taskId === id && c.state !== 'finished' && c.state !== 'failed'),
   );
 
 function decide(ctx: ControllerContext): Command[] {

@@ -87,7 +87,7 @@ export function earlierRun(
     (one) => one.what === 'closed' && one.slot === slot && one.generation && sameGeneration(one.generation, previous),
   );
   const exited = (wasTaken && hasMoved(task, slot) ? [...reports] : [])
-    .flatMap(({ copies }) => copies)
+    .flatMap((facts) => facts.copies)
     .filter((fact) => fact.taskId === task.id && fact.slot === slot && sameGeneration(fact.generation, previous))
     .find((fact) => (fact.specVersion ?? 1) === specVersion && fact.startedAt !== null && fact.exitCode !== null);
   if (exited?.state === 'finished' || exited?.state === 'failed')

@@ -44,7 +44,7 @@ export async function killServices(
   const holders = chosen.filter((task) => isHolder(all, task));
   const candidates = chosen.filter((task) => !holders.includes(task));
   if (which === 'SIGKILL') {
-    const facts = [...api.driver.peer.facts().values()].flatMap(({ copies }) => copies);
+    const facts = [...api.driver.peer.facts().values()].flatMap((one) => one.copies);
     const isStopping = ({ id }: TaskRecord): boolean =>
       facts.some(({ taskId, state }) => taskId === id && state === 'stopping');
     const killed = candidates.filter((task) => !isStopped(task) || isStopping(task));

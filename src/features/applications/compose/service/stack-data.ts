@@ -50,7 +50,7 @@ export function servicesOf(api: ApiContext, stack: string): ServiceData[] {
 
 /** The volumes that exist only on the machines that ran them. The backup service deletes those that have had backups. */
 export function unprotectedVolumes(api: ApiContext, stack: string): LocalVolume[] {
-  // A temporary copy's machine deletes its data.
+  // A test stack's machine deletes its data.
   if (stackTasks(api.driver.peer.state(), stack).some(({ spec }) => isInTestStack(spec))) return [];
   const all = servicesOf(api, stack)
     .filter(({ holder, isUnprotected }) => isUnprotected && !hasBackups(api, holder))

@@ -38,7 +38,7 @@ export async function takeDown(
   timeout?: number,
 ): Promise<StackRemoval> {
   const tasks = stackTasks(api.driver.peer.state(), name);
-  // A temporary copy has nothing to save, and nothing of it goes to the trash.
+  // A test stack has nothing to save, and nothing of it goes to the trash.
   if (tasks.some(({ spec }) => isInTestStack(spec))) {
     await untilApplied(api, (await proposeCommand(api, `stack ${name}`, removeStack, { name, data: true })).index);
     return { tasks: tasks.map(({ spec }) => spec.name) };

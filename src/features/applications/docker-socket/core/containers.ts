@@ -61,7 +61,7 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
   const facts = new Map<string, ReplicaFact>();
   for (const service of services) {
     const { spec } = service;
-    // A proxy must not route to a temporary copy, whose image may have labels.
+    // A proxy must not route to a test stack, whose image may have labels.
     if (isInTestStack(spec)) continue;
     const owner = networkOwner(input.state, spec);
     const networks = networksOf(owner).map((one) => (owner === spec ? one : { ...one, aliases: [] }));

@@ -21,7 +21,7 @@ export const policyOptions = (command: Command): Command =>
   command
     .option('--approval', 'deploy a change only after task-org git approve')
     .option('--no-approval', 'deploy without waiting for a person (the default)')
-    .option('--try', 'deploy a change only after it has become healthy on a copy of the data')
+    .option('--try', 'deploy a change only after it has become healthy on a test stack')
     .option('--no-try', 'deploy without a trial (the default)')
     .option('--schedule <cron>', "deploy only at these times, such as '0 4 * * *'; off deploys at any time")
     .option('--timezone <zone>', 'of the schedule (default: UTC)')
@@ -48,6 +48,7 @@ export function policyFrom(options: PolicyOptions): Policy {
 export function describePolicy({ approval, window, try: isTried }: Policy): string {
   const when = window && `within ${formatDuration(window.windowMs)} of ${window.cron} (${window.timezone})`;
   return (
-    [approval && 'after approval', isTried && 'after a trial on a copy', when].filter(Boolean).join(', ') || 'at once'
+    [approval && 'after approval', isTried && 'after a trial on a test stack', when].filter(Boolean).join(', ') ||
+    'at once'
   );
 }

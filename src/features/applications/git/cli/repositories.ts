@@ -57,7 +57,9 @@ const COLUMNS: Column<RepositoryView>[] = [
 const settingOptions = (command: Command): Command =>
   policyOptions(
     environmentOptions(command)
-      .addOption(new Option('--branch <name>', "the branch to follow (default: the server's default)").conflicts('tag'))
+      .addOption(
+        new Option('--branch <name>', "the git branch to follow (default: the server's default)").conflicts('tag'),
+      )
       .option('--tag <name>', 'follow this tag, wherever it is moved')
       .option(
         '--path <pattern>',

@@ -101,7 +101,7 @@ export class Clone {
     const [, kind, name] = /^refs\/(heads|tags)\/(.*)/.exec(ref) ?? [];
     throw new TaskOrgError(
       'not_found',
-      `the server has no ${kind ? `${kind === 'tags' ? 'tag' : 'branch'} ${name}` : 'default branch'}`,
+      `the server has no ${kind ? `${kind === 'tags' ? 'tag' : 'git branch'} ${name}` : 'default branch'}`,
       {
         hint: `push it, or name another: task-org git set ${this.#repository.name} --branch NAME`,
       },

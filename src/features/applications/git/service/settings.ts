@@ -60,7 +60,7 @@ async function sshKeyPair(name: string, given?: string): Promise<{ sshKey: strin
 }
 
 function checkFields({ ref, username, token, sopsKey, ca }: RepositoryChange): void {
-  if (ref !== undefined && !REF.test(ref)) throw invalid(`ref: '${ref}' is not the name of a branch or a tag`);
+  if (ref !== undefined && !REF.test(ref)) throw invalid(`ref: '${ref}' is not the name of a git branch or a tag`);
   for (const [field, value] of Object.entries({ username, token }))
     if (value !== undefined && !/^\P{Cc}+$/u.test(value)) throw invalid(`${field}: expected one line of text`);
   if (sopsKey !== undefined && !/^AGE-SECRET-KEY-\S+$/m.test(sopsKey))

@@ -30,7 +30,7 @@ const ROUND_MS = 5_000;
 const RETRY_MS = 30_000;
 /** Loading needs a multiple of the image's size, because the engine unpacks it while it still has the archive. */
 const DISK_FACTOR = 3;
-/** A copy keeps two engines busy, so none begins while the successors of a machine that has just died are starting. */
+/** A transfer keeps two engines busy, so none begins while the successors of a machine that has just died are starting. */
 const FAILOVER_MS = 5_000;
 const BRING_MS = 1_800_000;
 const MAX_PROBLEMS = 4;
@@ -125,7 +125,7 @@ export function startImageReplication(deps: {
   readonly log: Log;
 }): { problems(): string[]; copyNow(): void; stop(): Promise<void> } {
   const { peer, imageStore, operations, clock, log } = deps;
-  /** The last failed copy of each image that still needs one. */
+  /** The last failed transfer of each image that still needs one. */
   const failures = new Map<string, { readonly problem: string; readonly retryAt: number }>();
   const onError = (error: unknown): void =>
     log.warn({ error: String(error) }, 'looking for images without a second copy failed');

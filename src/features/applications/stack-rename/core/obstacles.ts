@@ -54,7 +54,7 @@ function whyNameIsTaken(state: ClusterState, from: string, to: string): string |
 
 function whyTaskStays(state: ClusterState, task: TaskRecord): string | undefined {
   const { name, oneOff, volumesOnly, managed } = task.spec;
-  if (isInTestStack(task.spec)) return 'it is a temporary copy';
+  if (isInTestStack(task.spec)) return 'it is a test stack';
   if (managed) return `the cluster itself manages ${name}`;
   if (oneOff || volumesOnly) return `a one-off task uses it; remove that first, as with task-org rm ${name}`;
   if (oneShotStarts.get(state, task.id) !== undefined && !hasEnded(task))
@@ -76,7 +76,7 @@ function whyOthersNeedIt(state: ClusterState, from: string): string | undefined 
   const own = taskNamesOf(state, from);
   const others = [...state.tasks.values()].map(({ spec }) => spec).filter(({ stack }) => stack !== from);
   for (const spec of others.sort((a, b) => (a.name < b.name ? -1 : 1))) {
-    if (spec.copyOf?.stack === from) return `its copy ${spec.stack} is running; end that first`;
+    if (spec.copyOf?.stack === from) return `its test stack ${spec.stack} is running; end that first`;
     const used = tasksNamedBy(spec).find((name) => name !== undefined && own.includes(name));
     if (used !== undefined) return `${spec.name} refers to its task ${used}; remove that use first`;
   }

@@ -1,3 +1,5 @@
+import { testStackNoun } from '#core/state/test-stack-noun.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { formatDuration } from '#model/human-units.ts';
 import { restoreCommandLine } from '#model/restore-command.ts';
 import type { TrialResult } from '#model/test-stacks.ts';
@@ -31,10 +33,12 @@ export const describeCommit = ({ id, subject }: Commit): string => `commit ${id.
 const roughly = (ms: number): string => formatDuration(Math.max(1, Math.round(ms / 1000)) * 1000);
 const timeOf = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`;
 
-export function describeTrial(stack: string, { outcome, reason, service, startMs = 0 }: TrialResult): string {
-  if (outcome === 'passed') return `the trial has passed: the copy was healthy after ${roughly(startMs)}`;
-  const what = outcome === 'failed' ? 'failed its trial on a copy' : 'could not be tried';
-  const output = service === undefined ? '' : `; the copy's output: task-org try ${stack} --logs`;
+export function describeTrial(state: ClusterState, stack: string, trial: TrialResult): string {
+  const { outcome, reason, service, startMs = 0 } = trial;
+  const noun = testStackNoun(state);
+  if (outcome === 'passed') return `the trial has passed: the ${noun} was healthy after ${roughly(startMs)}`;
+  const what = outcome === 'failed' ? `failed its trial on a ${noun}` : 'could not be tried';
+  const output = service === undefined ? '' : `; the ${noun}'s output: task-org try ${stack} --logs`;
   return `the new version ${what}: ${fitted(reason, 3 / 4)}${output}`;
 }
 

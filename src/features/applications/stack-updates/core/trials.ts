@@ -13,7 +13,7 @@ import { fingerprintsOf, servicesOf } from './plan.ts';
 import { describeTrial } from './text.ts';
 import { markFailed, save } from './transitions.ts';
 
-// The trial of an update on a copy of its stack, in the state `preparing`. README.md has the rules.
+// The trial of an update on a test stack, in the state `preparing`. README.md has the rules.
 
 /** The new versions that the master has chosen. */
 export interface Versions {
@@ -60,7 +60,7 @@ export function recordTrial(
   { passed: _, ...before }: Update,
   { trial, digest, suspects }: Static<typeof TriedStep>,
 ): ApplyResult {
-  const update = { ...before, trial, reason: describeTrial(stack, trial) };
+  const update = { ...before, trial, reason: describeTrial(change.state, stack, trial) };
   if (trial.outcome === 'passed') return save(change, stack, { ...update, passed: digest }, false);
   if (trial.outcome === 'failed')
     markFailed(

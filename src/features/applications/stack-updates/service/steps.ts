@@ -61,7 +61,7 @@ import { reportsOf, whyWaiting } from './waiting.ts';
 
 // The steps of an update that pull images or stop the stack. The master runs them, and a new master runs them again.
 
-/** Runs a stack's next version on a copy of its data. It removes the copy before it settles, also when `signal` aborts. */
+/** Runs a stack's next version on a test stack. It removes that before it settles, also when `signal` aborts. */
 export type TryUpdate = (trial: {
   readonly stack: string;
   /** The stack's whole set of specs after the update, with pins, as they would be stored. */

@@ -35,14 +35,14 @@ async function tryWithinWindow(
   }
 }
 
-/** Tries the versions on a copy, and records the result. Nothing is recorded if the update or the stack has changed meanwhile. */
+/** Tries the versions on a test stack, and records the result. Nothing is recorded if the update or the stack has changed meanwhile. */
 export async function runTrial(work: Work, versions: Versions): Promise<void> {
   const { api, stack, update } = work;
   const { state } = api.driver.peer;
   const isWanted = (): boolean => isDue(work) && versions.basis === stackVersion(state(), stack);
   const isLate = (): boolean => update.isScheduled && api.clock.wall() > update.deadline;
   const ending = new AbortController();
-  const heading = 'trying the new version on a copy';
+  const heading = 'trying the new version on a test stack';
   await report(work, heading);
   let progress = '';
   let reporting: Promise<void> | undefined;

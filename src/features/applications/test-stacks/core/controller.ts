@@ -10,18 +10,18 @@ import { endTestStack } from './commands.ts';
 
 const TICK_MS = 1000;
 
-/** A failover needs the room of all copies, so the failure of any machine ends them. */
-function whyEnded(ctx: ControllerContext, copy: TestStack, absent: readonly NodeId[]): string | undefined {
+/** A failover needs the room of all test stacks, so the failure of any machine ends them. */
+function whyEnded(ctx: ControllerContext, testStack: TestStack, absent: readonly NodeId[]): string | undefined {
   const { state, consensus } = ctx;
-  const machine = state.peers.get(copy.node);
+  const machine = state.peers.get(testStack.node);
   const lost = [...state.peers.values()].find(
     ({ nodeId, witness }) => !witness && !absent.includes(nodeId) && ctx.condition(nodeId).kind === 'lost',
   );
   if (lost !== undefined) return `${lost.name} is down`;
   if (machine?.availability !== 'active' || machine.maintenance !== undefined)
-    return `${peerName(state, copy.node)} is being drained or stopped`;
-  if (copy.purpose !== 'look' && copy.term !== consensus.term) return 'the master has changed';
-  return stackTasks(state, copy.name).length === 0 ? 'its tasks were removed' : undefined;
+    return `${peerName(state, testStack.node)} is being drained or stopped`;
+  if (testStack.purpose !== 'look' && testStack.term !== consensus.term) return 'the master has changed';
+  return stackTasks(state, testStack.name).length === 0 ? 'its tasks were removed' : undefined;
 }
 
 const endsTestStacks: LeaderController = {
@@ -33,13 +33,14 @@ const endsTestStacks: LeaderController = {
       const before = watched;
       watched = new Map();
       const commands: Command[] = [];
-      for (const [name, copy] of testStacks.all(ctx.state)) {
-        // The wall clock counts only for a copy that began under another master, since two machines' clocks may differ.
-        const lifetimeMs = copy.expiresAt - copy.createdAt;
-        const leftMs = copy.term === ctx.consensus.term ? lifetimeMs : Math.min(lifetimeMs, copy.expiresAt - ctx.wall);
-        const { deadline, absent } = before.get(name) ?? { deadline: now + leftMs, absent: copy.absent };
+      for (const [name, testStack] of testStacks.all(ctx.state)) {
+        // The wall clock counts only for a test stack that began under another master, since two machines' clocks may differ.
+        const lifetimeMs = testStack.expiresAt - testStack.createdAt;
+        const leftMs =
+          testStack.term === ctx.consensus.term ? lifetimeMs : Math.min(lifetimeMs, testStack.expiresAt - ctx.wall);
+        const { deadline, absent } = before.get(name) ?? { deadline: now + leftMs, absent: testStack.absent };
         watched.set(name, { deadline, absent: absent.filter((id) => ctx.condition(id).kind !== 'ok') });
-        const reason = now >= deadline ? 'its time is over' : whyEnded(ctx, copy, absent);
+        const reason = now >= deadline ? 'its time is over' : whyEnded(ctx, testStack, absent);
         if (reason !== undefined) commands.push(endTestStack.create({ by: ctx.self, at: ctx.wall }, { name, reason }));
       }
       return { commands, wakeAt: monoMs(now + TICK_MS) };

@@ -12,16 +12,16 @@ import { bindsSocket } from '#model/task-socket-view.ts';
 import { MAX_ALIASES, type NetworkAttachment, type TaskSpec } from '#model/task-spec.ts';
 import { draftTask } from '#features/applications/compose/core.ts';
 
-// Turns the specs of a stack into those of a copy that can touch nothing. README.md has the argument.
+// Turns the specs of a stack into those of a test stack that can touch nothing. README.md has the argument.
 
 const OPT_OUT_LABEL = 'task-org.try';
-/** Tools that read an engine's real socket see the copy's containers, and leave alone those that have these labels. */
+/** Tools that read an engine's real socket see the test stack's containers, and leave alone those that have these labels. */
 const LABELS = { 'traefik.enable': 'false', 'com.centurylinklabs.watchtower.enable': 'false' };
 const LOWEST_PRIORITY = -1000;
 const FIRST_TO_BE_KILLED = 1000;
 const MAX_NAME = 63;
 
-/** The optional fields that a copy keeps as they are. It lacks every other one, so a new field is safe by default. */
+/** The optional fields that a test stack keeps as they are. It lacks every other one, so a new field is safe by default. */
 const KEPT_FIELDS = [
   ...(['imagePins', 'stopSignalExplicit', 'healthCheck', 'imageHealthCheck', 'service', 'secrets', 'configs'] as const),
   ...(['hostname', 'domainname', 'tmpfs', 'shmSize', 'ulimits', 'pidsLimit', 'init', 'readOnly', 'tty'] as const),
@@ -32,9 +32,9 @@ const KEPT_FIELDS = [
 
 export interface Isolation {
   readonly stack: string;
-  readonly copy: string;
+  readonly testStack: string;
   readonly node: NodeId;
-  /** Whether the copy's machine has the files that this task binds. */
+  /** Whether the test stack's machine has the files that this task binds. */
   hasFilesOf(spec: TaskSpec): boolean;
   /** The memory that is set aside for the task. */
   memoryOf(spec: TaskSpec): number;
@@ -44,23 +44,23 @@ export interface Isolation {
 
 export interface Isolated {
   readonly specs: TaskSpec[];
-  /** By the name of a real task: why the copy has no such service. */
+  /** By the name of a real task: why the test stack has no such service. */
   readonly leftOut: ReadonlyMap<string, string>;
-  /** By the name of a real task: what its copy has to do without. It may fail for that reason alone. */
+  /** By the name of a real task: what it has to do without in the test stack. It may fail for that reason alone. */
   readonly lacks: ReadonlyMap<string, readonly string[]>;
 }
 
 const shortened = (name: string): string =>
   name.length <= MAX_NAME ? name : `${name.slice(0, MAX_NAME - 9)}-${digestOf(name).slice(0, 8)}`;
 
-/** Replaces the stack's name at the start of a name, or puts the copy's in front. */
-export function nameInTestStack({ stack, copy }: Pick<Isolation, 'stack' | 'copy'>, name: string): string {
+/** Replaces the stack's name at the start of a name, or puts the test stack's in front. */
+export function nameInTestStack({ stack, testStack }: Pick<Isolation, 'stack' | 'testStack'>, name: string): string {
   const isOwn = name.startsWith(stack) && /^[-_.]/.test(name.slice(stack.length));
-  return shortened(isOwn ? copy + name.slice(stack.length) : `${copy}__${name}`);
+  return shortened(isOwn ? testStack + name.slice(stack.length) : `${testStack}__${name}`);
 }
 
 /** The names of image volumes follow from their paths, and are the same for every task. */
-export const volumeInTestStack = (names: Pick<Isolation, 'stack' | 'copy'>, volume: string): string =>
+export const volumeInTestStack = (names: Pick<Isolation, 'stack' | 'testStack'>, volume: string): string =>
   volume === MEMBER_VOLUMES || isImageVolumePart(`volume/${volume}`) ? volume : nameInTestStack(names, volume);
 
 function whyLeftOut(spec: TaskSpec): string | undefined {
@@ -167,13 +167,13 @@ const originOf = (spec: TaskSpec, { stack }: Isolation): NonNullable<TaskSpec['c
   ...(spec.volumes.some(({ seed }) => seed !== undefined) && { volumes: ownMounts(spec).map(({ name }) => name) }),
 });
 
-/** The fields that every task of a copy has, including a group's owner. */
+/** The fields that every task of a test stack has, including a group's owner. */
 function baseOf(spec: TaskSpec, isolation: Isolation): TaskSpec {
   const { runtime, image, command, args, env, workdir, user, cpus, memoryBytes, restart, stopSignal } = spec;
   return {
     ...{ runtime, image, command, args, env, workdir, user, cpus, memoryBytes, restart, stopSignal },
     name: nameInTestStack(isolation, spec.name),
-    stack: isolation.copy,
+    stack: isolation.testStack,
     copyOf: originOf(spec, isolation),
     volumes: ownMounts(spec).map(({ importedFrom: _, ...one }) => ({
       ...one,
@@ -197,7 +197,7 @@ function isolateService(spec: TaskSpec, all: readonly TaskSpec[], runs: Readonly
   // Programs such as RabbitMQ find their data by the host name.
   const hostname = spec.volumes.length > 0 || spec.backup ? isolation.hostnameOf(spec) : undefined;
   const { writable } = mounts;
-  const copy: TaskSpec = {
+  const isolated: TaskSpec = {
     ...baseOf(spec, isolation),
     ...(hostname !== undefined && { hostname }),
     ...Object.fromEntries(KEPT_FIELDS.flatMap((field) => (spec[field] === undefined ? [] : [[field, spec[field]]]))),
@@ -208,7 +208,7 @@ function isolateService(spec: TaskSpec, all: readonly TaskSpec[], runs: Readonly
     copyOf: { ...originOf(spec, isolation), ...(writable.length > 0 && { writable }) },
   };
   const missing = wanted.flatMap(({ task, required = true }) => (runs.has(task) || !required ? [] : task));
-  return { copy, lacks: [...new Set([...mounts.lacks, ...rights.lacks, ...network.lacks, ...missing])] };
+  return { spec: isolated, lacks: [...new Set([...mounts.lacks, ...rights.lacks, ...network.lacks, ...missing])] };
 }
 
 /** `stopped` names the tasks that the user has stopped. The environments stay sealed for the real stack. */
@@ -227,7 +227,7 @@ export function isolate(all: readonly TaskSpec[], stopped: readonly string[], is
     ...(!isAddedOwner(spec) && { volumesOnly: true, ...(spec.imagePins && { imagePins: spec.imagePins }) }),
   });
   return {
-    specs: [...owners.map(holderOf), ...isolated.map(({ copy }) => copy)],
+    specs: [...owners.map(holderOf), ...isolated.map(({ spec }) => spec)],
     leftOut,
     lacks: new Map(isolated.flatMap(({ name, lacks }) => (lacks.length > 0 ? [[name, lacks]] : []))),
   };

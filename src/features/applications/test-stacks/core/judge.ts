@@ -5,7 +5,7 @@ import { shortList } from '#model/short-list.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { problemOf, reportOf } from '#features/applications/stack-updates/core.ts';
 
-// Reads from the machines' reports whether the services of a copy work.
+// Reads from the machines' reports whether the services of a test stack work.
 
 /** A service without a health check must run for this long. */
 const UNCHECKED_MS = 10_000;
@@ -14,7 +14,7 @@ const CRASH_GRACE_MS = 20_000;
 const CRASHES = 3;
 const NAMES_SHOWN = 5;
 
-/** In the order in which they explain why a copy does not work. */
+/** In the order in which they explain why a test stack does not work. */
 const PHASES = [
   /** Its machine could not get its image or data. */
   'unprepared',

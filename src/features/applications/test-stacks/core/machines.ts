@@ -16,7 +16,7 @@ import { machines as networked } from '#features/network/service-network/core.ts
 import { type TestStackSnapshot, testStacks } from '../model.ts';
 import { localBinds } from './isolate.ts';
 
-// Chooses the one machine that runs all tasks of a copy.
+// Chooses the one machine that runs all tasks of a test stack.
 
 export function hasRunOn(state: ClusterState, { name }: TaskSpec, node: NodeId): boolean {
   const task = taskNamed(state, name);
@@ -30,7 +30,7 @@ export const memoryOf = (state: ClusterState, spec: TaskSpec): number =>
 const memoryOfAll = (specs: readonly TaskSpec[]): number =>
   specs.reduce((sum, { reservations }) => sum + (reservations?.memoryBytes ?? 0), 0);
 
-/** The scheduler does not count copies, so that their room is free for real tasks. */
+/** The scheduler does not count test stacks, so that their room is free for real tasks. */
 function memoryLeftOn(state: ClusterState, candidate: Candidate): number {
   const others = [...testStacks.all(state).values()].filter(({ node }) => node === candidate.id);
   const specs = others.flatMap(({ name }) => stackTasks(state, name)).map(({ spec }) => spec);
@@ -65,10 +65,10 @@ export function rankMachines(
   return ranked.sort((a, b) => compare(a.costs, b.costs)).map(({ id }) => id);
 }
 
-/** Why the copy's `specs` cannot all run on this machine now, beside what is there. */
+/** Why the test stack's `specs` cannot all run on this machine now, beside what is there. */
 export function whyUnfit(view: ClusterView, specs: readonly TaskSpec[], node: NodeId): string | undefined {
   const { state } = view;
-  if (networked.get(state, node) === undefined) return 'it is not on the service network, which isolates a copy';
+  if (networked.get(state, node) === undefined) return 'it is not on the service network, which isolates a test stack';
   const scope = { fleet: fleetOf(state), isReachable: view.isAlive, only: node };
   const [candidate] = placeable(view, scope).candidates;
   if (candidate === undefined) return `${peerName(state, node)} is down, drained or a witness`;
@@ -76,7 +76,7 @@ export function whyUnfit(view: ClusterView, specs: readonly TaskSpec[], node: No
   const leftBytes = Math.max(0, memoryLeftOn(state, candidate));
   if (neededBytes > leftBytes)
     return `it has ${formatBytes(leftBytes)} of memory to spare, and the stack uses ${formatBytes(neededBytes)}`;
-  const group = { id: 'copy', colocate: true };
+  const group = { id: 'test-stack', colocate: true };
   const requests = specs.map((spec) => ({ taskId: spec.name, slot: 0, spec, avoid: new Map(), group }));
   const failed = [...placeOnCluster(view, requests, scope).values()].find((one) => !one.ok);
   return failed && (failed.rejections[0]?.reason ?? failed.reason);

@@ -12,9 +12,9 @@ export interface Mapping {
   readonly notes: string[];
 }
 
-/** Decides which part of which snapshot each volume of the copy gets. A volume that has moved between tasks is found by its name. */
+/** Decides which part of which snapshot each volume of the test stack gets. A volume that has moved between tasks is found by its name. */
 export function mapParts(
-  names: Pick<Isolation, 'stack' | 'copy'>,
+  names: Pick<Isolation, 'stack' | 'testStack'>,
   specs: readonly TaskSpec[],
   snapshots: readonly { readonly set: DataSetId; readonly parts: readonly string[] }[],
 ): Mapping {

@@ -5,7 +5,7 @@ import { networkMode } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type TestStackPort, testStacks } from '../model.ts';
 
-// The ports at which the owner reaches a copy. They are in its record and not in its specs, so no machine publishes them.
+// The ports at which the owner reaches a test stack. They are in its record and not in its specs, so no machine publishes them.
 
 /** Below the kernel's range for outgoing connections. */
 const PORT_RANGE = { first: 28_000, count: 1000 } as const;
@@ -37,7 +37,7 @@ export function wantedPorts(spec: TaskSpec, asked: readonly Omit<WantedPort, 'is
   return [...asked, ...others].map((port) => ({ ...port, isProxied: proxied.includes(port.container) }));
 }
 
-/** Whether no task, feature or copy has this port on any machine. */
+/** Whether no task, feature or test stack has this port on any machine. */
 export const isUnused = (state: ClusterState, port: number): boolean =>
   portOwners(state, port).length === 0 &&
   !state.tasks.values().some(({ spec }) => spec.ports.some(({ host }) => host === port)) &&

@@ -6,7 +6,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import { isWithheld, withheld } from '#features/network/service-network/core.ts';
 import { privileges, reachesMachine } from './isolate.ts';
 
-// Takes from a task that was restored beside its original cluster what a copy lacks too. See model/task-isolation.ts.
+// Takes from a task that was restored beside its original cluster what a test stack lacks too. See model/task-isolation.ts.
 
 const TAKE_OVER = 'task-org cluster restore with --take-over makes it a real one';
 

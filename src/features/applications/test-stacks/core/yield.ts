@@ -8,10 +8,10 @@ import { stackTasks } from '#features/applications/compose/model.ts';
 import { type TestStack, testStacks } from '../model.ts';
 import { endTestStack } from './commands.ts';
 
-// The scheduler ignores the reservations of a copy, and may give its room to any other task. The copy then ends.
+// The scheduler ignores the reservations of a test stack, and may give its room to any other task. It then ends.
 
-/** Returns the task that was assigned to the copy's machine after the copy began, if there is too little memory for both. */
-function crowdedOutBy(ctx: ControllerContext, { name, node }: TestStack, copies: readonly TestStack[]) {
+/** Returns the task that was assigned to the machine after the test stack began, if there is too little memory for both. */
+function crowdedOutBy(ctx: ControllerContext, { name, node }: TestStack, all: readonly TestStack[]) {
   const { state } = ctx;
   const began = stackTasks(state, name)[0]?.acceptedIndex ?? Infinity;
   const newcomer = runningOn(state, node).find(({ task }) =>
@@ -19,21 +19,21 @@ function crowdedOutBy(ctx: ControllerContext, { name, node }: TestStack, copies:
   );
   const machine = newcomer && fleetOf(state).candidate(ctx, node);
   if (machine === undefined) return undefined;
-  const tasks = copies.flatMap((copy) => (copy.node === node ? stackTasks(state, copy.name) : []));
+  const tasks = all.flatMap((testStack) => (testStack.node === node ? stackTasks(state, testStack.name) : []));
   return needOfTasks(tasks).memoryBytes > roomLeftOn(machine).memoryBytes ? newcomer?.task : undefined;
 }
 
-/** Ends one copy at a time, the oldest first, since that may leave enough room for the others. */
+/** Ends one test stack at a time, the oldest first, since that may leave enough room for the others. */
 export const yieldController: LeaderController = {
   name: 'stack-copy-yield',
   isActive: (state) => testStacks.all(state).size > 0,
   create: () => (ctx) => {
-    const copies = [...testStacks.all(ctx.state).values()].sort((a, b) => a.createdAt - b.createdAt);
-    for (const copy of copies) {
-      const task = crowdedOutBy(ctx, copy, copies);
+    const all = [...testStacks.all(ctx.state).values()].sort((a, b) => a.createdAt - b.createdAt);
+    for (const testStack of all) {
+      const task = crowdedOutBy(ctx, testStack, all);
       if (task === undefined) continue;
-      const reason = `${task.spec.name} needs the memory of ${peerName(ctx.state, copy.node)}`;
-      return { commands: [endTestStack.create({ by: ctx.self, at: ctx.wall }, { name: copy.name, reason })] };
+      const reason = `${task.spec.name} needs the memory of ${peerName(ctx.state, testStack.node)}`;
+      return { commands: [endTestStack.create({ by: ctx.self, at: ctx.wall }, { name: testStack.name, reason })] };
     }
     return {};
   },

@@ -10,7 +10,7 @@ import { examine } from '#features/applications/host-access/service.ts';
 import { layerIn } from './layout.ts';
 import { makePrivateView, type ViewContext } from './private-view.ts';
 
-// Gives a copy private views of its binds and shares. A socket, FIFO or device in such a view leads nowhere.
+// Gives a test stack private views of its binds and shares. A socket, FIFO or device in such a view leads nowhere.
 //
 // The container gets each view as a sub-path of a volume, and not as a bind. One service could replace another's source with a
 // symbolic link to the host's files, and the mounts of sub-paths are safe from that.
@@ -40,7 +40,7 @@ export class HostPaths {
   }
 
   /**
-   * `replica` has its links resolved and its shares as binds. `sources` are those of all binds in the copy. `restored` has,
+   * `replica` has its links resolved and its shares as binds. `sources` are those of all binds in the test stack. `restored` has,
    * by their targets, the binds that get a backup in place of the host's files.
    */
   async isolate(
@@ -74,7 +74,10 @@ export class HostPaths {
   async #viewOf({ source, readOnly, isShare }: Request, others: readonly Examined[]): Promise<View | undefined> {
     const found = await examine(source);
     if (found.kind === 'failed' || found.kind === 'special') {
-      this.#log.warn({ source }, 'a copy gets an empty directory in place of a path that is no file or directory');
+      this.#log.warn(
+        { source },
+        'a test stack gets an empty directory in place of a path that is no file or directory',
+      );
       return { dir: await this.#layer(source, 'nothing'), subPath: '' };
     }
     const isFile = found.file?.isFile === true;
@@ -88,8 +91,9 @@ export class HostPaths {
     const hidden = readMounts().flatMap((mount) =>
       mount.point !== source && isWithin(mount.point, source) ? mount.point : [],
     );
-    if (hidden.length > 0) this.#log.warn({ source, hidden }, 'a copy does not see the mounts below a host path');
-    if (found.kind === 'missing') this.#log.warn({ source }, 'a copy gets an empty directory for a missing host path');
+    if (hidden.length > 0) this.#log.warn({ source, hidden }, 'a test stack does not see the mounts below a host path');
+    if (found.kind === 'missing')
+      this.#log.warn({ source }, 'a test stack gets an empty directory for a missing host path');
     const top = isShare ? point : outermost?.path;
     try {
       if (top === undefined) return { dir: await this.#layer(source, 'file'), subPath: basename(source) };

@@ -3,15 +3,18 @@ import { backupOf } from '#model/backups.ts';
 import type { NodeId } from '#model/ids.ts';
 import { type TestStackSnapshot, testStacks } from '../model.ts';
 
-// A backup may expire while a copy reads it, so its holders keep it until the copy ends. The copy's own machine does not.
+// A backup may expire while a test stack reads it, so its holders keep it until that ends. The test stack's own machine does not.
 
-export const snapshotsKeptBy = (state: ClusterState, node: NodeId): (TestStackSnapshot & { readonly copy: string })[] =>
+export const snapshotsKeptBy = (
+  state: ClusterState,
+  node: NodeId,
+): (TestStackSnapshot & { readonly testStack: string })[] =>
   [...testStacks.all(state).values()].flatMap(({ name, snapshots }) =>
-    snapshots.flatMap((snapshot) => (snapshot.holders.includes(node) ? { ...snapshot, copy: name } : [])),
+    snapshots.flatMap((snapshot) => (snapshot.holders.includes(node) ? { ...snapshot, testStack: name } : [])),
   );
 
-/** The copies for whose sake alone the machine keeps a backup. They use its disk wherever they run. */
+/** The test stacks for whose sake alone the machine keeps a backup. They use its disk wherever they run. */
 export const testStacksOfExpiredBackups = (state: ClusterState, node: NodeId): string[] =>
   snapshotsKeptBy(state, node)
     .filter(({ set, root }) => !backupOf(state.dataSets.get(set), root)?.holders.includes(node))
-    .map(({ copy }) => copy);
+    .map(({ testStack }) => testStack);

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { hasErrno } from '#model/errors.ts';
 
-// Everything that a copy has on its machine is below one directory:
+// Everything that a test stack has on its machine is below one directory, which has the name that released agents use:
 //
 //   stack-copies/NAME/data            the `dataRoot` of its tasks
 //                    /layers/ID       the private layer of a mounted part or a host path, and its mount points
@@ -15,7 +15,7 @@ export const dataRootIn = (dir: string): string => join(dir, 'data');
 export const layerIn = (dir: string, id: string): string => join(dir, 'layers', id);
 export const tasksIn = (dir: string, runtime: string): string => join(dir, 'tasks', runtime);
 
-/** Leaves a replica that does not belong to a copy as it is. */
+/** Leaves a replica that does not belong to a test stack as it is. */
 export function withTestStackRoot(dataDir: string, replica: DesiredReplica): DesiredReplica {
   const { copyOf, stack } = replica.spec;
   return copyOf && stack !== undefined

@@ -17,14 +17,14 @@ import { engineDisks, needsOf, shortageOf, spareBytes, usedBytes } from './room.
 import { TestStackData } from './test-stack-data.ts';
 import type { DataPlan, TestStackFault } from './messages.ts';
 
-// While copies use this machine's disk, a round compares them with the records and with the free space.
+// While test stacks use this machine's disk, a round compares them with the records and with the free space.
 
 const ROUND_MS = 500;
-/** For the engine's answers, and for a copy to give its space back. */
+/** For the engine's answers, and for a test stack to give its space back. */
 const WAIT_MS = 10_000;
 /** Progress is gossiped to all machines, so a quick start reports none. */
 const QUIET_MS = 500;
-/** Between two attempts to remove a copy's data, and between the ends of two copies for lack of space. */
+/** Between two attempts to remove a test stack's data, and between the ends of two test stacks for lack of space. */
 const PAUSE_MS = 2000;
 /** An engine removes containers in the background, so the first attempts may find their volumes in use. */
 const FAILURES_BEFORE_WARNING = 5;
@@ -34,7 +34,7 @@ const MAX_REASON_LENGTH = 512;
 export class LocalTestStacks {
   readonly #ctx: MachineContext;
   readonly #running = new Map<string, TestStackData>();
-  /** The copies that this machine wants to end, with the reasons, until their records and directories are gone. */
+  /** The test stacks that this machine wants to end, with the reasons, until their records and directories are gone. */
   readonly #ending = new Map<string, string>();
   readonly #inTurn = serialQueue();
   #rounds: ReturnType<typeof startRounds> | undefined;
@@ -43,21 +43,22 @@ export class LocalTestStacks {
   #nextEndAt = 0;
   #isStopped = false;
 
-  /** `interrupted` are the copies that an earlier agent has left. */
+  /** `interrupted` are the test stacks that an earlier agent has left. */
   constructor(ctx: MachineContext, interrupted: Iterable<string>) {
     this.#ctx = ctx;
     for (const name of interrupted) this.#ending.set(name, `the peer of ${this.#machine()} has restarted`);
   }
 
   async prepare(replica: DesiredReplica, { signal, onProgress }: Parameters<PreStartHook>[1]): Promise<DesiredReplica> {
-    // Also for a copy that has ended, because an earlier hook may have created its directory again.
+    // Also for a test stack that has ended, because an earlier hook may have created its directory again.
     this.watch();
-    const copy = testStacks.get(this.#ctx.driver.peer.state(), replica.spec.stack ?? '');
-    if (copy === undefined || this.#ending.has(copy.name) || this.#isStopped)
-      throw new TaskOrgError('refused', 'the copy that it belongs to is ending');
+    const testStack = testStacks.get(this.#ctx.driver.peer.state(), replica.spec.stack ?? '');
+    if (testStack === undefined || this.#ending.has(testStack.name) || this.#isStopped)
+      throw new TaskOrgError('refused', 'the test stack that it belongs to is ending');
     const running =
-      this.#running.get(copy.name) ?? new TestStackData(this.#ctx, copy, (reason) => this.#end(copy.name, reason));
-    this.#running.set(copy.name, running);
+      this.#running.get(testStack.name) ??
+      new TestStackData(this.#ctx, testStack, (reason) => this.#end(testStack.name, reason));
+    this.#running.set(testStack.name, running);
     let isReported = false;
     const timer = setTimeout(() => {
       isReported = true;
@@ -101,11 +102,11 @@ export class LocalTestStacks {
     this.#rounds ??= startRounds(
       { clock, pauseMs: ROUND_MS },
       () => this.#inTurn(() => this.#round()),
-      (error) => log.debug({ error: String(error) }, 'the copies on this machine were not reviewed'),
+      (error) => log.debug({ error: String(error) }, 'the test stacks on this machine were not reviewed'),
     );
   }
 
-  /** The mounts end with this agent, so the copies do too. The next agent removes whatever is left. */
+  /** The mounts end with this agent, so the test stacks do too. The next agent removes whatever is left. */
   async stop(): Promise<void> {
     if (this.#isStopped) return;
     this.#isStopped = true;
@@ -121,7 +122,7 @@ export class LocalTestStacks {
     const policy = { attempts: STOP_ATTEMPTS, pauseMs: ROUND_MS, signal };
     const removal = this.#inTurn(() => retry(removeAll, policy));
     await unlessAborted(removal, signal).catch((error: unknown) =>
-      this.#ctx.log.warn({ error: String(error) }, 'the data of a copy was not cleaned up'),
+      this.#ctx.log.warn({ error: String(error) }, 'the data of a test stack was not cleaned up'),
     );
   }
 
@@ -158,7 +159,7 @@ export class LocalTestStacks {
     await this.#keepSpareRoom(expired);
   }
 
-  /** Ends one copy at a time, since that may be enough. */
+  /** Ends one test stack at a time, since that may be enough. */
   async #keepSpareRoom(expired: readonly string[]): Promise<void> {
     const { clock, dataDir } = this.#ctx;
     if (clock.mono() < this.#nextEndAt) return;
@@ -171,7 +172,7 @@ export class LocalTestStacks {
     this.#nextEndAt = clock.mono() + PAUSE_MS;
   }
 
-  /** Takes the next step towards the end of a copy, if it is to end. Never rejects. */
+  /** Takes the next step towards the end of a test stack, if it is to end. Never rejects. */
   async #review(name: string, signal: AbortSignal): Promise<void> {
     const { driver, clock, log } = this.#ctx;
     const [reason, { count = 0, retryAt = 0 } = {}] = [this.#ending.get(name), this.#failures.get(name)];
@@ -185,7 +186,7 @@ export class LocalTestStacks {
     } catch (error) {
       this.#failures.set(name, { count: count + 1, retryAt: clock.mono() + PAUSE_MS });
       if (count === FAILURES_BEFORE_WARNING)
-        log.warn({ copy: name, error: String(error) }, 'the data of a copy cannot be removed yet');
+        log.warn({ copy: name, error: String(error) }, 'the data of a test stack cannot be removed yet');
     }
   }
 

@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { Closed, checker, Str } from '#model/record-schemas.ts';
 import { TestStack } from '../model.ts';
 
-// What the master asks the machine of a copy.
+// What the master asks the machine of a test stack.
 
 const DataPlan = Closed(Type.Pick(TestStack, ['snapshots', 'parts']).properties);
 export type DataPlan = Static<typeof DataPlan>;

@@ -51,7 +51,7 @@ export async function sourceOf(
     return { root, dataKeys: (await find(signal)).dataKeys, fetch };
   }
   const fetch: SnapshotSource['fetch'] = async (ids, until) => {
-    // The backup may have got other holders since the copy began.
+    // The backup may have got other holders since the test stack began.
     const all = [...holders, ...(backupOf(peer.state().dataSets.get(set), root)?.holders ?? [])];
     const areAlive = all.every((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
     return await blobs.read(ids, all, until).catch((error: unknown) => {

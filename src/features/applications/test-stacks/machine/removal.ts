@@ -7,7 +7,7 @@ import { unmountBelow } from '../mount/snapshot-mount.ts';
 import { testStacksDirectory, testStackDirectory, namesIn, tasksIn } from './layout.ts';
 
 /**
- * Removes what a copy has on this machine, once its containers are gone. Every step can be repeated. The directory goes last,
+ * Removes what a test stack has on this machine, once its containers are gone. Every step can be repeated. The directory goes last,
  * because it is how a later attempt finds the rest.
  */
 export async function removeTestStackData(dataDir: string, name: string, nodeIds: readonly string[]): Promise<void> {

@@ -8,7 +8,7 @@ import { formatBytes } from '#model/human-units.ts';
 import { canMount, isWorthMounting, type MachineContext, sourceOf } from './parts.ts';
 import type { DataPlan } from './messages.ts';
 
-// A copy uses only spare disk space, which is what remains after every reserve, promise and standby.
+// A test stack uses only spare disk space, which is what remains after every reserve, promise and standby.
 
 /** For what the services write when they start. */
 const WRITES_BYTES = 64 * 2 ** 20;
@@ -41,7 +41,7 @@ export async function shortageOf(
 ): Promise<string | undefined> {
   const { peer } = ctx.driver;
   const describe = (what: string, bytes: number, needed: number): string =>
-    `${peerName(peer.state(), peer.self)} has ${formatBytes(Math.max(0, bytes))} of ${what}, and the copy needs ${formatBytes(needed)}`;
+    `${peerName(peer.state(), peer.self)} has ${formatBytes(Math.max(0, bytes))} of ${what}, and the test stack needs ${formatBytes(needed)}`;
   const [spare, needed] = [await spareBytes(ctx), fileBytes + chunkBytes + WRITES_BYTES];
   if (spare < needed) return describe('spare disk space', spare, needed);
   for (const dir of await engineDisks(ctx, signal)) {
@@ -52,7 +52,7 @@ export async function shortageOf(
   return available < chunkBytes ? describe('room for backups', available, chunkBytes) : undefined;
 }
 
-/** What the restores of a copy take. A part that cannot be read counts as empty, because the copy's start reports that better. */
+/** What the restores of a test stack take. A part that cannot be read counts as empty, because the test stack's start reports that better. */
 export async function needsOf(ctx: MachineContext, { snapshots, parts }: DataPlan, signal: AbortSignal) {
   const needs = { fileBytes: 0, chunkBytes: 0 };
   for (const { snapshot: index, from } of parts) {

@@ -14,16 +14,16 @@ import { testStacksDirectory, testStackDirectory, namesIn } from './layout.ts';
 import type { LocalTestStacks } from './local-test-stacks.ts';
 import { type DataPlan, type TestStackFault, checkAnswer, checkQuestion, type Question } from './messages.ts';
 
-// Keeps the data of the copies that run on this machine. The rest of this folder is loaded with the first copy.
+// Keeps the data of the test stacks that run on this machine. The rest of this folder is loaded with the first test stack.
 
 const METHOD = 'stack-copies.ask';
 /** The machine reads the beginning of each part's index, perhaps from an off-site target. */
 const ASK_TIMEOUT_MS = 120_000;
 
 export interface TestStackDataService extends FeatureService {
-  /** Why the machine has no spare disk space for a copy of this data. Undefined if it has. */
+  /** Why the machine has no spare disk space for a test stack of this data. Undefined if it has. */
   whyNoRoom(node: NodeId, data: DataPlan, signal: AbortSignal): Promise<string | undefined>;
-  /** What went wrong with the data of a copy on its machine. Undefined if nothing did. Ask before the copy ends. */
+  /** What went wrong with the data of a test stack on its machine. Undefined if nothing did. Ask before the test stack ends. */
   faultOf(node: NodeId, name: string, signal: AbortSignal): Promise<TestStackFault | undefined>;
 }
 
@@ -34,7 +34,7 @@ export function createTestStackDataService(
   offsite: OffsiteReader,
 ): TestStackDataService {
   const { peer } = ctx.driver;
-  // The mounts of these copies have ended with the last agent, and a power cut may have damaged their files.
+  // The mounts of these test stacks have ended with the last agent, and a power cut may have damaged their files.
   const interrupted = new Set([
     ...namesIn(testStacksDirectory(ctx.dataDir)),
     ...[...testStacks.all(peer.state()).values()].flatMap(({ name, node }) => (node === peer.self ? name : [])),
@@ -50,9 +50,9 @@ export function createTestStackDataService(
   blobs.space.register({ kinds: ['stack-copy'], list: async () => (await (await loading)?.spaceItems()) ?? [] });
 
   async function answer(question: Question, signal: AbortSignal): Promise<TestStackFault | null> {
-    const copies = await local();
-    if ('faultOf' in question) return copies.faultOf(question.faultOf) ?? null;
-    const reason = await copies.whyNoRoom(question.roomFor, signal);
+    const here = await local();
+    if ('faultOf' in question) return here.faultOf(question.faultOf) ?? null;
+    const reason = await here.whyNoRoom(question.roomFor, signal);
     return reason === undefined ? null : { reason, isDamaged: false };
   }
 
@@ -66,7 +66,7 @@ export function createTestStackDataService(
     return found ?? undefined;
   }
 
-  const watch = (): void => void local().then((copies) => copies.watch());
+  const watch = (): void => void local().then((here) => here.watch());
   const keepsExpired = (): boolean =>
     testStacks.all(peer.state()).size > 0 && testStacksOfExpiredBackups(peer.state(), peer.self).length > 0;
   const unsubscribe = ctx.notices.subscribe(({ type }) => type === 'records-changed' && keepsExpired() && watch());
@@ -93,7 +93,7 @@ export function createTestStackDataService(
   };
 }
 
-/** For an uninstall, after the containers: the data of the copies that a killed peer has left. */
+/** For an uninstall, after the containers: the data of the test stacks that a killed peer has left. */
 export const testStackLeftovers = (dataDir: string, nodeIds: readonly string[]): Leftover[] =>
   namesIn(testStacksDirectory(dataDir)).map((name) => ({
     name: testStackDirectory(dataDir, name),

@@ -19,25 +19,25 @@ import { canMount, isWorthMounting, type MachineContext, mountPart, restorePart,
 import { shortageOf } from './room.ts';
 import type { TestStackFault } from './messages.ts';
 
-/** The data of one copy on its machine. Each part is put in place once, so a container that restarts keeps its changes. */
+/** The data of one test stack on its machine. Each part is put in place once, so a container that restarts keeps its changes. */
 export class TestStackData {
   readonly #ctx: MachineContext;
-  readonly #copy: TestStack;
+  readonly #testStack: TestStack;
   readonly #dir: string;
   readonly #onBroken: (reason: string) => void;
   readonly #hostPaths: HostPaths;
   readonly #closing = new AbortController();
-  /** One part at a time, so that a copy takes one thread from the real tasks. */
+  /** One part at a time, so that a test stack takes one thread from the real tasks. */
   readonly #inTurn = serialQueue();
   readonly #placed = new Set<TestStackPart>();
   readonly #faults = new Map<TestStackPart, TestStackFault>();
   readonly #mounts: SnapshotMount[] = [];
 
-  /** `onBroken` is called if the copy cannot go on. */
-  constructor(ctx: MachineContext, copy: TestStack, onBroken: (reason: string) => void) {
+  /** `onBroken` is called if the test stack cannot go on. */
+  constructor(ctx: MachineContext, testStack: TestStack, onBroken: (reason: string) => void) {
     this.#ctx = ctx;
-    this.#copy = copy;
-    this.#dir = testStackDirectory(ctx.dataDir, copy.name);
+    this.#testStack = testStack;
+    this.#dir = testStackDirectory(ctx.dataDir, testStack.name);
     this.#onBroken = onBroken;
     const { signal } = this.#closing;
     this.#hostPaths = new HostPaths(this.#dir, ctx.log, {
@@ -49,7 +49,7 @@ export class TestStackData {
   /** Returns the replica with its data in place and its host paths private. */
   async prepare(replica: DesiredReplica, signal: AbortSignal): Promise<DesiredReplica> {
     const { taskId, spec } = replica;
-    const { name, parts } = this.#copy;
+    const { name, parts } = this.#testStack;
     await this.#step(signal, async () => {
       // It is durable, so that the clean-up after a power cut knows which runtime to ask.
       await mkdir(join(tasksIn(this.#dir, spec.runtime), taskId), { recursive: true, mode: 0o700 });
@@ -73,12 +73,12 @@ export class TestStackData {
     );
   }
 
-  /** By their targets, the task's binds whose backups are among the copy's parts. */
+  /** By their targets, the task's binds whose backups are among the test stack's parts. */
   #restoredBinds(taskId: DesiredReplica['taskId']): Map<string, View> {
     const { tasks, dataSets } = this.#ctx.driver.peer.state();
     const views = new Map<string, View>();
-    for (const part of this.#copy.parts) {
-      const set = this.#copy.snapshots[part.snapshot]?.set;
+    for (const part of this.#testStack.parts) {
+      const set = this.#testStack.snapshots[part.snapshot]?.set;
       const hostPath = set && dataSets.get(set)?.hostPath;
       // The replica's own spec has its links resolved, while a data set has the path as it was written.
       for (const { source, target } of tasks.get(taskId)?.spec.binds ?? [])
@@ -134,8 +134,8 @@ export class TestStackData {
 
   async #place(part: TestStackPart): Promise<void> {
     const [ctx, { signal }, target] = [this.#ctx, this.#closing, this.#pathOf(part)];
-    const snapshot = this.#copy.snapshots[part.snapshot];
-    if (snapshot === undefined) throw new TaskOrgError('invalid_input', 'the copy has no such snapshot');
+    const snapshot = this.#testStack.snapshots[part.snapshot];
+    if (snapshot === undefined) throw new TaskOrgError('invalid_input', 'the test stack has no such snapshot');
     const onDamage = (reason: string): void => void this.#faults.set(part, { reason, isDamaged: true });
     const source = await sourceOf(ctx, snapshot, signal, onDamage);
     const survey = await ctx.blobs.paths.call('survey', [source], { path: part.from }, signal);
@@ -145,14 +145,17 @@ export class TestStackData {
     await mkdir(target, { recursive: true });
     if (canMount() && isWorthMounting(survey))
       try {
-        const layer = layerIn(this.#dir, String(this.#copy.parts.indexOf(part)));
+        const layer = layerIn(this.#dir, String(this.#testStack.parts.indexOf(part)));
         const mount = await mountPart(ctx, source, part.from, { layer, target }, signal);
         this.#mounts.push(mount);
         void mount.failed.then((why) => this.#onBroken(`the mount of ${part.from} has failed: ${why}`));
         return;
       } catch (error) {
         signal.throwIfAborted();
-        ctx.log.warn({ part: part.from, error: String(error) }, 'a backup cannot be mounted, so a copy restores it');
+        ctx.log.warn(
+          { part: part.from, error: String(error) },
+          'a backup cannot be mounted, so a test stack restores it',
+        );
       }
     const chunkBytes = snapshot.holders.includes(ctx.driver.peer.self) ? 0 : survey.sizeBytes;
     const shortage = await shortageOf(ctx, { fileBytes: allocatedFor(survey), chunkBytes }, signal);

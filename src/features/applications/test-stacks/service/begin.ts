@@ -37,7 +37,7 @@ import { findGaps } from './find-gaps.ts';
 import { type HostBackup, hostBackupsOf, usableBackups } from './host-backups.ts';
 import { offsiteSpecs } from './offsite-specs.ts';
 
-// Plans a copy, and records it.
+// Plans a test stack, and records it.
 
 export interface TestStackOrder extends TestStackRequest {
   readonly stack: string;
@@ -48,14 +48,14 @@ export interface TestStackOrder extends TestStackRequest {
 }
 
 export interface BegunTestStack {
-  readonly copy: TestStack;
-  /** By the name of a real task: what its copy has to do without. */
+  readonly testStack: TestStack;
+  /** By the name of a real task: what it has to do without in the test stack. */
   readonly lacks: Isolated['lacks'];
-  /** By the name of a real task: the command that a check runs in its copy. */
+  /** By the name of a real task: the command that a check runs in its container of the test stack. */
   readonly commands: ReadonlyMap<string, readonly string[]>;
 }
 
-type Names = { readonly stack: string; readonly copy: string };
+type Names = { readonly stack: string; readonly testStack: string };
 
 function isolateOn(api: ApiContext, names: Names, specs: readonly TaskSpec[], node: NodeId): Isolated {
   const state = api.driver.peer.state();
@@ -100,7 +100,7 @@ async function chooseMachine(
   }
   throw new TaskOrgError(
     'refused',
-    `no machine can run a copy of stack ${names.stack} (${reasons.slice(0, 3).join('; ')})`,
+    `no machine can run a test stack of ${names.stack} (${reasons.slice(0, 3).join('; ')})`,
     {
       retryable: true,
       ...aloneHint(order),
@@ -128,7 +128,7 @@ async function planData(
   if (all.length > TEST_STACK_LIMITS.snapshots || parts.length > TEST_STACK_LIMITS.parts)
     throw new TaskOrgError(
       'too_large',
-      `a copy has at most ${TEST_STACK_LIMITS.snapshots} data sets and ${TEST_STACK_LIMITS.parts} volumes`,
+      `a test stack has at most ${TEST_STACK_LIMITS.snapshots} data sets and ${TEST_STACK_LIMITS.parts} volumes`,
     );
   function backupOf(holder: string, part: string): Chosen | undefined {
     const found = parts.find(({ task, from }) => task === nameInTestStack(names, holder) && from === part);
@@ -137,7 +137,7 @@ async function planData(
   return { snapshots: all.map(({ snapshot }) => snapshot), parts, missing, notes, backupOf };
 }
 
-/** Only the copy's machine can measure them. */
+/** Only the test stack's machine can measure them. */
 function describeHostFiles({ specs }: Isolated, hostBackups: readonly HostBackup[]): string[] {
   const restored = usableBackups(hostBackups).map(({ path }) => path);
   const paths = specs.flatMap(({ binds = [], shares = [] }) => [
@@ -177,28 +177,28 @@ function describeDifferences(
 
 /**
  * Stores the secrets and configs of that time that the cluster no longer has, and returns the specs with their new names. They are
- * removed with the copy, so their names must differ from those that the real stack or another copy would give them.
+ * removed with the test stack, so their names must differ from those that the real stack or another test stack would give them.
  */
 async function withMissingValues(
   api: ApiContext,
-  copy: string,
+  testStack: string,
   specs: readonly TaskSpec[],
   { values = [] }: Definition,
 ) {
-  const usual = await storeValues(api, copy, { tasks: [], values: [...values] }, true);
+  const usual = await storeValues(api, testStack, { tasks: [], values: [...values] }, true);
   const names = new Map<string, string>();
   for (const value of values) {
     const wanted = usual.get(`${value.kind}/${value.name}`) ?? value.name;
     if (hasSecret(api.driver.peer.state(), value.kind, wanted)) continue;
-    const own = { ...value, name: `${value.name.slice(0, 100)}-${copy.slice(-4)}` };
-    const [stored = wanted] = (await storeValues(api, copy, { tasks: [], values: [own] }, false)).values();
+    const own = { ...value, name: `${value.name.slice(0, 100)}-${testStack.slice(-4)}` };
+    const [stored = wanted] = (await storeValues(api, testStack, { tasks: [], values: [own] }, false)).values();
     names.set(`${value.kind}/${wanted}`, stored);
   }
   return specs.map((spec) => withStoredNames(spec, names));
 }
 
-async function record(api: ApiContext, copy: TestStack, isolated: readonly TaskSpec[], definition: Definition) {
-  const { name, stack } = copy;
+async function record(api: ApiContext, testStack: TestStack, isolated: readonly TaskSpec[], definition: Definition) {
+  const { name, stack } = testStack;
   try {
     const specs = (await withMissingValues(api, name, isolated, definition)).map((spec) => ({
       ...spec,
@@ -212,10 +212,10 @@ async function record(api: ApiContext, copy: TestStack, isolated: readonly TaskS
         'not_found',
         `stack ${stack} had the ${gone.kind} ${gone.source} then, which has been removed`,
       );
-    const deployment = { name, id: `copy.${name}`, source: `a copy of ${stack}`, specs };
-    const last = (body: DeployBody) => beginTestStack.create(metaOf(api), { copy, deployment: body });
+    const deployment = { name, id: `copy.${name}`, source: `a test stack of ${stack}`, specs };
+    const last = (body: DeployBody) => beginTestStack.create(metaOf(api), { copy: testStack, deployment: body });
     for (const command of deploymentCommands(metaOf(api), deployment, last))
-      await commitAndApply(api, `a copy of stack ${stack}`, command);
+      await commitAndApply(api, `a test stack of ${stack}`, command);
   } catch (error) {
     await api.driver.propose(endTestStack.create(metaOf(api), { name, reason: 'it could not begin' }));
     throw error;
@@ -227,7 +227,7 @@ function newName(api: ApiContext, stack: string): string {
   return stacks.get(api.driver.peer.state(), name) === undefined ? name : newName(api, stack);
 }
 
-/** Returns once the copy is in the records. If this throws, nothing is left of it. A check throws a GapError if data is in no backup. */
+/** Returns once the test stack is in the records. If this throws, nothing is left of it. A check throws a GapError if data is in no backup. */
 export async function begin(
   ctx: TestStackContext,
   order: TestStackOrder,
@@ -237,7 +237,7 @@ export async function begin(
   const { stack, purpose, lifetimeMs } = order;
   expectOk(await api.driver.readCurrent(), `stack ${stack}`);
   expectRealStack(api, stack);
-  const names = { stack, copy: newName(api, stack) };
+  const names = { stack, testStack: newName(api, stack) };
   const chosen = await chooseData(ctx, stack, order, signal);
   const definition = order.specs
     ? { specs: order.specs, notes: [] }
@@ -289,8 +289,8 @@ export async function begin(
   const { note, ...opened } = purpose === 'look' ? await choosePorts(api, order, specs, isolated.specs) : {};
   const views = await api.views.ask();
   const { state, condition, wall } = api.driver.clusterView();
-  const copy: TestStack = {
-    ...{ name: names.copy, stack, purpose, node, ...data },
+  const testStack: TestStack = {
+    ...{ name: names.testStack, stack, purpose, node, ...data },
     ...opened,
     createdAt: wall,
     expiresAt: wall + lifetimeMs,
@@ -309,10 +309,10 @@ export async function begin(
       .map((note) => note.slice(0, MAX_NOTE_LENGTH).toWellFormed()),
   };
   signal.throwIfAborted();
-  await record(api, copy, isolated.specs, definition);
+  await record(api, testStack, isolated.specs, definition);
   const commands = included.flatMap((spec) => {
     const command = checkCommandOf(((isNewest && taskNamed(state, spec.name)?.spec) || spec).labels);
     return command === undefined ? [] : [[spec.name, command] as const];
   });
-  return { copy, lacks: isolated.lacks, commands: new Map(commands) };
+  return { testStack, lacks: isolated.lacks, commands: new Map(commands) };
 }

@@ -8,7 +8,7 @@ import { decodeFrames, errorOfFrame, FRAME, type StreamFrame } from '#services/r
 import { serviceOf } from '../core/judge.ts';
 import { TEST_STACK_LIMITS } from '../model.ts';
 
-// Runs the owner's commands in the services of a healthy copy.
+// Runs the owner's commands in the services of a healthy test stack.
 
 export interface CommandFailure {
   readonly service: string;
@@ -19,7 +19,7 @@ export interface CommandFailure {
 
 async function* noInput(): AsyncGenerator<StreamFrame> {}
 
-/** Returns undefined if it exits with 0. Throws if it cannot be run. A command that hangs ends with its copy. */
+/** Returns undefined if it exits with 0. Throws if it cannot be run. A command that hangs ends with its test stack. */
 export async function runCheckCommand(
   { remote }: Pick<ApiContext, 'remote'>,
   task: TaskRecord,

@@ -26,7 +26,7 @@ import type { StoredStack } from '#features/data/offsite/service.ts';
 import type { TestStackSnapshot, DataChoice } from '../model.ts';
 import type { TestStackContext } from './context.ts';
 
-// Chooses the snapshots that a copy starts from, by the same rules as a restore of the stack.
+// Chooses the snapshots that a test stack starts from, by the same rules as a restore of the stack.
 
 export interface Chosen {
   readonly snapshot: TestStackSnapshot;
@@ -35,7 +35,7 @@ export interface Chosen {
 
 export interface ChosenData {
   readonly items: readonly Chosen[];
-  /** The moment whose files and images the copy gets. Undefined: the present ones. */
+  /** The moment whose files and images the test stack gets. Undefined: the present ones. */
   readonly atMs: number | undefined;
   /** The stack at the chosen point of its history. */
   readonly definition?: Definition;
@@ -46,7 +46,7 @@ export interface ChosenData {
 
 const DIFFERENT_MOMENTS = 'its backups are from different moments, so a database may name files that are missing';
 
-/** A copy runs one replica of each service, so it takes the data of the first. */
+/** A test stack runs one replica of each service, so it takes the data of the first. */
 const firstSet = (task: string): DataSetId => dataSetOf(task, 0);
 
 /** The data sets of the stack's tasks; after `down`, those that they left. */

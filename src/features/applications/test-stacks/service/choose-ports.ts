@@ -20,43 +20,43 @@ async function isFreeHere(host: string, port: number): Promise<boolean> {
     await listen(server, { host, port }, 1);
   } catch (error) {
     if (['EADDRINUSE', 'EACCES'].includes((error as NodeJS.ErrnoException).code ?? '')) return false;
-    throw new TaskOrgError('invalid_input', `publish: ${host} is no address of the machine that starts the copy`);
+    throw new TaskOrgError('invalid_input', `publish: ${host} is no address of the machine that starts the test stack`);
   }
   await new Promise((resolve) => server.close(resolve));
   return true;
 }
 
 /** A service that shares another's network is reached through that one. */
-function portsOfTasks({ publish = [] }: TestStackRequest, real: readonly TaskSpec[], copies: readonly TaskSpec[]) {
-  const services = copies.flatMap(({ service }) => service ?? []);
+function portsOfTasks({ publish = [] }: TestStackRequest, real: readonly TaskSpec[], isolated: readonly TaskSpec[]) {
+  const services = isolated.flatMap(({ service }) => service ?? []);
   for (const { service } of publish)
     if (!services.includes(service))
       throw new TaskOrgError(
         'not_found',
-        `publish: the copy has no service ${service}${didYouMean(service, services)}`,
+        `publish: the test stack has no service ${service}${didYouMean(service, services)}`,
       );
-  return copies.flatMap((copy) => {
-    if (networkMode(copy) !== 'bridge') return [];
-    const own = real.find(({ name }) => name === copy.copyOf?.task) as TaskSpec;
-    const sharers = copies.filter((one) => one === copy || one.namespaces?.network === copy.name);
+  return isolated.flatMap((spec) => {
+    if (networkMode(spec) !== 'bridge') return [];
+    const own = real.find(({ name }) => name === spec.copyOf?.task) as TaskSpec;
+    const sharers = isolated.filter((one) => one === spec || one.namespaces?.network === spec.name);
     const asked = publish.flatMap(({ service, port, ...binding }) =>
       sharers.some((one) => one.service === service) ? { container: port, ...binding } : [],
     );
-    return wantedPorts(own, asked).map((port) => ({ ...port, task: copy.name, service: serviceOf(copy) }));
+    return wantedPorts(own, asked).map((port) => ({ ...port, task: spec.name, service: serviceOf(spec) }));
   });
 }
 
-/** The fields of a copy's record for the ports that this machine will open. `note` says why they will not answer. */
+/** The fields of a test stack's record for the ports that this machine will open. `note` says why they will not answer. */
 export async function choosePorts(
   api: ApiContext,
   request: TestStackRequest,
   real: readonly TaskSpec[],
-  copies: readonly TaskSpec[],
+  isolated: readonly TaskSpec[],
 ): Promise<Pick<TestStack, 'startedOn' | 'ports'> & { readonly note?: string }> {
   const state = api.driver.peer.state();
-  const wanted = portsOfTasks(request, real, copies).slice(0, TEST_STACK_LIMITS.ports);
+  const wanted = portsOfTasks(request, real, isolated).slice(0, TEST_STACK_LIMITS.ports);
   if (wanted.length === 0) return {};
-  if (request.publish?.length) expectVersion(api, TEST_STACK_PORTS_VERSION, 'a port of a copy');
+  if (request.publish?.length) expectVersion(api, TEST_STACK_PORTS_VERSION, 'a port of a test stack');
   if (!clusterSupports(state, TEST_STACK_PORTS_VERSION))
     return { note: 'it has no ports until every machine is upgraded' };
   const ports: TestStackPort[] = [];
@@ -72,6 +72,7 @@ export async function choosePorts(
     while (asked === undefined && host !== undefined && !(await isFree(hostIp, host))) host = free.next().value;
     if (host !== undefined) ports.push({ ...port, hostIp, host });
   }
-  const note = 'this machine is not on the service network, so only the page of another machine can open the copy';
+  const note =
+    'this machine is not on the service network, so only the page of another machine can open the test stack';
   return { startedOn: api.self, ports, ...(machines.get(state, api.self) === undefined && { note }) };
 }

@@ -25,5 +25,5 @@ export function expectRealStack(api: ApiContext, stack: string): void {
     throw new TaskOrgError('invalid_input', `${stack} is one task of a stack`, { hint: `task-org try ${owner}` });
   const real = testStacks.get(state, stack)?.stack;
   if (real !== undefined)
-    throw new TaskOrgError('invalid_input', `${stack} is itself a copy`, { hint: `task-org try ${real}` });
+    throw new TaskOrgError('invalid_input', `${stack} is itself a test stack`, { hint: `task-org try ${real}` });
 }

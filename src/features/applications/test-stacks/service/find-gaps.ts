@@ -64,7 +64,7 @@ async function emptied(
 ): Promise<Fault | undefined> {
   const { paths } = ctx.blobs;
   const { set, at } = chosen.snapshot;
-  // The start of the copy finds out why a backup cannot be read.
+  // The start of the test stack finds out why a backup cannot be read.
   const survey = (source: SnapshotSource) =>
     paths.call('survey', [source], { path: part }, signal).catch(() => void signal.throwIfAborted());
   if ((await survey(chosen.source))?.files !== 0) return undefined;

@@ -83,7 +83,7 @@ export async function hostBackupsOf(
   return found;
 }
 
-/** The backups that take the place of their paths in the copy, each once. That of an outer path lacks the inner ones, so neither is used. */
+/** The backups that take the place of their paths in the test stack, each once. That of an outer path lacks the inner ones, so neither is used. */
 export function usableBackups(all: readonly HostBackup[]): (HostBackup & { readonly chosen: Chosen })[] {
   const overlaps = (a: HostBackup, b: HostBackup): boolean =>
     a.set !== b.set && (isWithin(a.path, b.path) || isWithin(b.path, a.path));

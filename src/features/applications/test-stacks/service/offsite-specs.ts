@@ -23,28 +23,32 @@ function specOf({ name, document, pins }: StoredStack['tasks'][number]): TaskSpe
   });
 }
 
-/** The values that the cluster lacks, or has replaced, by `KIND/NAME`. Each is named after the copy, so that no other copy shares it. */
-function missingValues(api: ApiContext, copy: string, saved: StoredStack): Map<string, StackValue> {
+/** The values that the cluster lacks, or has replaced, by `KIND/NAME`. Each is named after the test stack, so that no other test stack shares it. */
+function missingValues(api: ApiContext, testStack: string, saved: StoredStack): Map<string, StackValue> {
   const state = api.driver.peer.state();
   const values = new Map<string, StackValue>();
   for (const kind of SECRET_KINDS)
     for (const [name, { sealed }] of recordsOf(saved, SECRET_TABLES[kind])) {
       const value = decrypt(saved.dataKeys ?? api.dataKeys, `${kind}/${name}`, sealed);
       if (hasSecret(state, kind, name) && value.equals(secretValue(state, api.dataKeys, kind, name))) continue;
-      values.set(`${kind}/${name}`, { kind, name: `${copy}_${name}`.slice(0, 128), data: value.toString('base64') });
+      values.set(`${kind}/${name}`, {
+        kind,
+        name: `${testStack}_${name}`.slice(0, 128),
+        data: value.toString('base64'),
+      });
     }
   return values;
 }
 
-/** Stores nothing. The specs name the `values` as they will be stored for the copy. */
+/** Stores nothing. The specs name the `values` as they will be stored for the test stack. */
 export async function offsiteSpecs(
   api: ApiContext,
-  { stack, copy }: { readonly stack: string; readonly copy: string },
+  { stack, testStack }: { readonly stack: string; readonly testStack: string },
   saved: StoredStack,
 ): Promise<Definition> {
-  const missing = missingValues(api, copy, saved);
+  const missing = missingValues(api, testStack, saved);
   const values = [...missing.values()];
-  const stored = await storeValues(api, copy, { tasks: [], values }, true);
+  const stored = await storeValues(api, testStack, { tasks: [], values }, true);
   const names = new Map([...missing].map(([key, { kind, name }]) => [key, stored.get(`${kind}/${name}`) ?? name]));
   const specs = saved.tasks.map(specOf).map((spec) => ({
     ...withStoredNames(spec, names),

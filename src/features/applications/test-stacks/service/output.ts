@@ -24,14 +24,14 @@ async function lastLines({ logs }: ApiContext, task: TaskRecord, tail: number, s
   return text === '' ? '' : lines.map((line) => `${serviceOf(task.spec)} | ${line}\n`).join('');
 }
 
-/** The last output of a copy's services, within the limit of a record. The one that failed comes last, and gets two thirds. */
+/** The last output of a test stack's services, within the limit of a record. The one that failed comes last, and gets two thirds. */
 export async function outputOf(
   api: ApiContext,
-  copy: string,
+  testStack: string,
   failed: TaskRecord,
   signal: AbortSignal,
 ): Promise<string> {
-  const others = stackTasks(api.driver.peer.state(), copy).filter(
+  const others = stackTasks(api.driver.peer.state(), testStack).filter(
     ({ id, spec }) => id !== failed.id && !isAddedOwner(spec),
   );
   const lastOf = (text: string, length: number): string =>

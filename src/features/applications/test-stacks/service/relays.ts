@@ -10,12 +10,12 @@ import { relay, reset } from '#services/relay.ts';
 import { machines, vipOf } from '#features/network/service-network/core.ts';
 import { type TestStackPort, testStacks } from '../model.ts';
 
-// Relays the ports of the copies that were started on this machine.
+// Relays the ports of the test stacks that were started on this machine.
 
 const MAX_CONNECTIONS = 1024;
 const SOCKET_OPTIONS = { allowHalfOpen: true, noDelay: true };
 
-/** Where this machine reaches the port. Undefined if the copy has ended, or the machine is not on the service network. */
+/** Where this machine reaches the port. Undefined if the test stack has ended, or the machine is not on the service network. */
 export function targetOf(state: ClusterState, self: NodeId, { task, container }: TestStackPort): Endpoint | undefined {
   const id = taskNamed(state, task)?.id;
   const vip = id && machines.get(state, self) && vipOf(state, id);
@@ -28,7 +28,7 @@ export function createRelays(state: () => ClusterState, self: NodeId, log: Pick<
     `${task} ${formatEndpoint({ host: hostIp, port: host })}`;
   const open = createListenerSet<TestStackPort>(keyOf, async (port) => {
     const server = createServer(SOCKET_OPTIONS, (client) => {
-      // The copy sees every client at this machine's private address, which a public client must not get.
+      // The test stack sees every client at this machine's private address, which a public client must not get.
       const target = isLocalClient(client.remoteAddress) && targetOf(state(), self, port);
       if (target) relay(client, connect({ ...SOCKET_OPTIONS, ...target }));
       else reset(client.on('error', () => {}));
@@ -39,11 +39,11 @@ export function createRelays(state: () => ClusterState, self: NodeId, log: Pick<
   const reported = new WeakSet<TestStackPort>();
   return {
     async sync(): Promise<void> {
-      const copies = [...testStacks.all(state()).values()].filter(({ startedOn }) => startedOn === self);
-      for (const { key, spec, error } of await open(copies.flatMap(({ ports = [] }) => ports))) {
+      const own = [...testStacks.all(state()).values()].filter(({ startedOn }) => startedOn === self);
+      for (const { key, spec, error } of await open(own.flatMap(({ ports = [] }) => ports))) {
         if (error === undefined || reported.has(spec)) continue;
         reported.add(spec);
-        log.warn({ port: key, error: String(error) }, 'a port of a copy is closed');
+        log.warn({ port: key, error: String(error) }, 'a port of a test stack is closed');
       }
     },
     close: () => open([]),

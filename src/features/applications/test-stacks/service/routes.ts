@@ -41,11 +41,11 @@ import {
 import { type TestStackContext, expectRealStack } from './context.ts';
 import { targetOf } from './relays.ts';
 
-/** A listing has no timers. It takes a running service for settled, and dates every crash from the copy's beginning. */
-function viewTestStack(api: ApiContext, copy: TestStack): TestStackView {
+/** A listing has no timers. It takes a running service for settled, and dates every crash from the test stack's beginning. */
+function viewTestStack(api: ApiContext, testStack: TestStack): TestStackView {
   const view = api.driver.clusterView();
   const { state } = view;
-  const { name, stack, purpose, node, createdAt, expiresAt, notes, startedOn, ports = [] } = copy;
+  const { name, stack, purpose, node, createdAt, expiresAt, notes, startedOn, ports = [] } = testStack;
   const tasks = stackTasks(state, name);
   const findings = findingsOf({ ...view, elapsed: () => view.wall - createdAt }, tasks).filter(
     ({ phase }) => phase !== 'settling',
@@ -57,7 +57,7 @@ function viewTestStack(api: ApiContext, copy: TestStack): TestStackView {
     ...(startedOn && { startedOn: { name: peerName(state, startedOn), address } }),
     state: findings.length === 0 ? 'healthy' : isFinal(findings) ? 'failed' : 'starting',
     problem: describeProgress(findings),
-    backups: copy.snapshots.map(({ set, root, at, target }) => ({ set, id: root, at, ...(target && { target }) })),
+    backups: testStack.snapshots.map(({ set, root, at, target }) => ({ set, id: root, at, ...(target && { target }) })),
     ports: ports.map(({ service, container, host, hostIp }) => ({
       service,
       container,
@@ -72,41 +72,45 @@ function testStackRoutes(app: Routes, ctx: TestStackContext): void {
   const { api } = ctx;
   const { state } = api.driver.peer;
   function find(name: string): TestStack {
-    const copy = testStacks.get(state(), name);
-    if (copy !== undefined) return copy;
+    const testStack = testStacks.get(state(), name);
+    if (testStack !== undefined) return testStack;
     const ended = state().events.findLast(({ type, subject }) => type === 'stack.copy-ended' && subject === name);
-    throw new TaskOrgError('not_found', ended?.message ?? `no copy is called ${name}`, {
-      hint: 'task-org try lists the copies',
+    throw new TaskOrgError('not_found', ended?.message ?? `no test stack is called ${name}`, {
+      hint: 'task-org try lists the test stacks',
     });
   }
 
   app.post(
     '/stacks/:name/copies',
-    route('operator', 'Start an isolated, temporary copy of a stack from its backups', TestStackView, {
+    route('operator', 'Start an isolated, temporary test stack from the backups of a stack', TestStackView, {
       params,
       body: TestStackRequest,
     }),
     async ({ params: { name: stack }, body, permit }, reply) => {
       const order = { lifetimeMs: TEST_STACK_DEFAULTS.lifetimeMs, ...body, stack, purpose: 'look' } as const;
       const signal = whileWaited(reply);
-      const { copy } = await (await import('./begin.ts')).begin({ ...ctx, api: { ...api, permit } }, order, signal);
-      // A client that has gone does not know the copy's name.
+      const { testStack } = await (await import('./begin.ts')).begin(
+        { ...ctx, api: { ...api, permit } },
+        order,
+        signal,
+      );
+      // A client that has gone does not know the test stack's name.
       if (signal.aborted)
-        await proposeCommand(api, stack, endTestStack, { name: copy.name, reason: 'its start was interrupted' });
-      return viewTestStack(api, copy);
+        await proposeCommand(api, stack, endTestStack, { name: testStack.name, reason: 'its start was interrupted' });
+      return viewTestStack(api, testStack);
     },
   );
-  app.get('/copies', route('viewer', 'List the copies of stacks', itemsOf(TestStackView)), () => ({
+  app.get('/copies', route('viewer', 'List the test stacks', itemsOf(TestStackView)), () => ({
     items: [...testStacks.all(state()).values()]
       .sort((a, b) => a.createdAt - b.createdAt)
-      .map((copy) => viewTestStack(api, copy)),
+      .map((testStack) => viewTestStack(api, testStack)),
   }));
-  app.get('/copies/:name', route('viewer', 'One copy of a stack', TestStackView, { params }), ({ params: { name } }) =>
+  app.get('/copies/:name', route('viewer', 'One test stack', TestStackView, { params }), ({ params: { name } }) =>
     viewTestStack(api, find(name)),
   );
   app.post(
     '/copies/:name/links',
-    route('operator', "A link at which the caller's browser opens a port of a copy", TestStackLink, {
+    route('operator', "A link at which the caller's browser opens a port of a test stack", TestStackLink, {
       params,
       body: ServicePort,
     }),
@@ -132,7 +136,7 @@ function testStackRoutes(app: Routes, ctx: TestStackContext): void {
   );
   app.delete(
     '/copies/:name',
-    route('operator', 'End a copy, and delete what it has written', ChangeView, { params }),
+    route('operator', 'End a test stack, and delete what it has written', ChangeView, { params }),
     async ({ params: { name } }) => {
       await api.driver.readCurrent();
       const change = await proposeCommand(api, name, endTestStack, { name: find(name).name, reason: 'it was removed' });
@@ -152,9 +156,11 @@ function viewChecks(api: ApiContext, stack: string): ChecksView {
   const state = api.driver.peer.state();
   const [pending, schedule] = [pendingChecks.get(state, stack), checkSchedules.get(state, stack)];
   const { results = [], passed } = stackChecks.get(state, stack) ?? {};
-  const copy = [...testStacks.all(state).values()].find((one) => one.stack === stack && one.purpose === 'check');
+  const testStack = [...testStacks.all(state).values()].find((one) => one.stack === stack && one.purpose === 'check');
   const progress =
-    copy === undefined ? 'waiting for its turn' : viewTestStack(api, copy).problem || 'its services are running';
+    testStack === undefined
+      ? 'waiting for its turn'
+      : viewTestStack(api, testStack).problem || 'its services are running';
   return {
     ...{ stack, items: results.toReversed() },
     ...(passed && { passed }),

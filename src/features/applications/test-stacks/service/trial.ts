@@ -22,25 +22,25 @@ import { type CommandFailure, runCheckCommand } from './check-commands.ts';
 import type { TestStackContext } from './context.ts';
 import { outputOf } from './output.ts';
 
-// Starts a copy, judges it and removes it. The master does this for checks and for updates.
+// Starts a test stack, judges it and removes it. The master does this for checks and for updates.
 
 const POLL_MS = 200;
-/** A copy that has not got its images and data by then ends, so that other stacks get their turn. */
+/** A test stack that has not got its images and data by then ends, so that other stacks get their turn. */
 const MAX_PREPARATION_MS = 6 * 3_600_000;
 
 interface Trial {
   readonly order: Omit<TestStackOrder, 'lifetimeMs'>;
   readonly waitTimeoutMs: number;
-  /** Whether the failure of this real task's copy counts. */
+  /** Whether it counts if this real task fails in the test stack. */
   isJudged(task: string): boolean;
   onProgress?(text: string): void;
   readonly signal: AbortSignal;
 }
 
-/** What one copy has shown, before anybody is blamed. */
+/** What one test stack has shown, before anybody is blamed. */
 interface Run {
   readonly result: TrialResult;
-  /** Of a failure: the service's finding, what its copy lacked, and the output of all services. */
+  /** Of a failure: the service's finding, what it lacked in the test stack, and the output of all services. */
   readonly failure?: { readonly finding: Finding; readonly lacks: readonly string[]; readonly output: string };
   /** Of a check that has failed for a gap or a command, for which the isolation is no excuse. */
   readonly output?: string;
@@ -53,7 +53,7 @@ const notTried = ({ clock }: ApiContext, reason: string, isTransient: boolean): 
   ...(isTransient && { isTransient }),
 });
 
-/** Returns the time that the services took, the finding that has ended the wait, or undefined if the copy has ended. */
+/** Returns the time that the services took, the finding that has ended the wait, or undefined if the test stack has ended. */
 async function watch(api: ApiContext, name: string, trial: Trial): Promise<number | Finding | undefined> {
   const { clock, driver } = api;
   const [timers, told] = [new Map<string, number>(), new Set<string>()];
@@ -92,11 +92,11 @@ const faultField = ({ driver }: ApiContext, fault: NonNullable<TrialResult['faul
 /** Stops at the first command that fails. `passed` gets a note for each of the others. */
 async function runCommands(
   api: ApiContext,
-  { copy, commands }: BegunTestStack,
+  { testStack, commands }: BegunTestStack,
   { waitTimeoutMs: timeoutMs, signal }: Trial,
   passed: string[],
 ): Promise<CommandFailure | undefined> {
-  for (const task of stackTasks(api.driver.peer.state(), copy.name)) {
+  for (const task of stackTasks(api.driver.peer.state(), testStack.name)) {
     const command = commands.get(task.spec.copyOf?.task ?? '');
     if (command === undefined || task.spec.volumesOnly) continue;
     const failure = await runCheckCommand(api, task, { command, timeoutMs }, signal);
@@ -111,22 +111,22 @@ async function judge(
   begun: BegunTestStack,
   trial: Trial,
 ): Promise<Omit<Run, 'failure'> & { finding?: Finding }> {
-  const { copy } = begun;
+  const { testStack } = begun;
   const { api, machine } = ctx;
-  const { name, node, notes, snapshots } = copy;
+  const { name, node, notes, snapshots } = testStack;
   const seen = await watch(api, name, trial);
   const passed: string[] = [];
-  const isHealthyCheck = typeof seen === 'number' && copy.purpose === 'check';
+  const isHealthyCheck = typeof seen === 'number' && testStack.purpose === 'check';
   const failed = isHealthyCheck ? await runCommands(api, begun, trial, passed) : undefined;
   const backupAt = snapshots.length > 0 && { backupAt: Math.min(...snapshots.map(({ at }) => at)) };
   const common = { at: api.clock.wall(), notes: [...passed, ...notes].slice(0, MAX_NOTES), ...backupAt };
-  // The end of a copy kills its command.
+  // The end of a test stack kills its command.
   if (seen === undefined || (failed && testStacks.get(api.driver.peer.state(), name) === undefined)) {
     const ended = api.driver.peer.state().events.findLast(({ subject }) => subject === name);
-    return { result: { ...notTried(api, ended?.message ?? 'its copy has ended', true), notes } };
+    return { result: { ...notTried(api, ended?.message ?? 'its test stack has ended', true), notes } };
   }
   const fault = await machine.faultOf(node, name, trial.signal);
-  if (fault?.isDamaged && copy.purpose === 'check')
+  if (fault?.isDamaged && testStack.purpose === 'check')
     return { result: { ...common, outcome: 'failed', reason: cut(fault.reason) } };
   if (fault !== undefined) return { result: { ...notTried(api, fault.reason, !fault.isDamaged), notes } };
   if (failed !== undefined) {
@@ -141,15 +141,15 @@ async function judge(
   return { result: { ...common, outcome: 'failed', reason: cut(describeFinding(seen)), service }, finding: seen };
 }
 
-/** Removes the copy however this ends. Throws only if the trial's signal aborts. */
+/** Removes the test stack however this ends. Throws only if the trial's signal aborts. */
 async function run(ctx: TestStackContext, trial: Trial): Promise<Run> {
   const { api } = ctx;
   const { order, signal } = trial;
   let name: string | undefined;
   try {
     const begun = await begin(ctx, { ...order, lifetimeMs: trial.waitTimeoutMs + MAX_PREPARATION_MS }, signal);
-    const { copy, lacks } = begun;
-    name = copy.name;
+    const { testStack, lacks } = begun;
+    name = testStack.name;
     const { finding, ...judged } = await judge(ctx, begun, trial);
     if (finding === undefined) return judged;
     const { result } = judged;
@@ -166,8 +166,9 @@ async function run(ctx: TestStackContext, trial: Trial): Promise<Run> {
     return { result: notTried(api, [message, hint].filter(Boolean).join('; '), retryable) };
   } finally {
     const reason = 'its trial has ended';
-    const end = (copy: string) => commitAndApply(api, copy, endTestStack.create(metaOf(api), { name: copy, reason }));
-    // If this peer is no longer the master, its successor ends the copy.
+    const end = (testStack: string) =>
+      commitAndApply(api, testStack, endTestStack.create(metaOf(api), { name: testStack, reason }));
+    // If this peer is no longer the master, its successor ends the test stack.
     if (name !== undefined) await retrying(api, end.bind(null, name)).catch(() => {});
   }
 }
@@ -196,7 +197,7 @@ export async function check(
   if (failure === undefined) return result;
   const { finding, lacks } = failure;
   if (lacks.length > 0)
-    return excused(result, `${result.reason}, but a copy of it has to do without ${lacks.join(', ')}`);
+    return excused(result, `${result.reason}, but in a test stack it has to do without ${lacks.join(', ')}`);
   return finding.hasRun ? result : excused(result, result.reason);
 }
 

@@ -22,7 +22,7 @@ const MAX_EXAMINED = 32;
 /** The difference in load between the busiest and the idlest machine from which a rebalance is worth its restarts. */
 const LOPSIDED_AT = 0.25;
 
-/** Runs that end and temporary copies are not measured, and a task that only holds volumes uses nothing. */
+/** Runs that end and test stacks are not measured, and a task that only holds volumes uses nothing. */
 export const isMeasurable = (spec: TaskSpec): boolean =>
   !spec.job && !spec.oneOff && !spec.volumesOnly && !isInTestStack(spec);
 
@@ -56,7 +56,7 @@ function imbalanceOf(view: ClusterView, machines: readonly Candidate[]): Capacit
   };
 }
 
-/** Whether it has room after the loss of `node` depends on where its copy will be. */
+/** Whether it has room after the loss of `node` depends on where its volume's copy will be. */
 function awaitsCopy({ state, isAlive }: ClusterView, node: NodeId, { task, slot }: TaskSlot): boolean {
   const data = dataLocation(state, task, slot);
   return data.kind === 'replicated' && !data.intact.some((one) => one !== node && isAlive(one));

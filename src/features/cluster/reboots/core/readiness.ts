@@ -85,7 +85,7 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   return runsOn === node && !hasCopy ? `a backup of ${name} on another machine` : undefined;
 }
 
-/** A reboot waits for no job and no temporary copy. */
+/** A reboot waits for no job and no test stack. */
 const isService = ({ desired, spec }: TaskRecord): boolean =>
   desired === 'running' && spec.job === undefined && !isInTestStack(spec);
 

@@ -64,8 +64,8 @@ function changedValues(clusterView: ClusterView, instance: Instance): Record<str
 
 const hasReplicas = (clusterView: ClusterView, { id }: TaskRecord): boolean =>
   [...clusterView.facts].some(
-    ([node, { copies }]) =>
-      copies.some(({ taskId, state }) => taskId === id && state !== 'finished' && state !== 'failed') &&
+    ([node, { copies: replicas }]) =>
+      replicas.some(({ taskId, state }) => taskId === id && state !== 'finished' && state !== 'failed') &&
       clusterView.condition(node).kind !== 'lost',
   );
 

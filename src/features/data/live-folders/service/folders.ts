@@ -170,7 +170,7 @@ export class Folders {
   async #ofTask({ directory, path, task }: MountRequest, known: Folder | undefined): Promise<Folder> {
     const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
     if (isInTestStack(spec))
-      throw new TaskOrgError('refused', `${spec.name} is a temporary copy, and a live folder would outlive it`, {
+      throw new TaskOrgError('refused', `${spec.name} is a test stack, and a live folder would outlive it`, {
         hint: `take files out with task-org compose -p ${spec.stack} cp`,
       });
     const { volume } = findVolume(spec, path);

@@ -4,7 +4,7 @@ import { partsOfDataSet } from '#model/backups.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import type { TaskRecord } from '#model/records.ts';
-import type { OffsiteCopyView } from '#model/offsite-views.ts';
+import type { OffsiteCoverageView } from '#model/offsite-views.ts';
 import { type Snapshot, type Target, targets } from '../model.ts';
 import { CLOCK_SKEW_MS, staleAfterMs } from './schedule.ts';
 import { isStale } from './status.ts';
@@ -22,12 +22,12 @@ interface Subject {
 }
 
 export interface Coverage {
-  ofTask(task: TaskRecord): OffsiteCopyView;
-  ofSchedule(name: string, addedAt: number): OffsiteCopyView;
+  ofTask(task: TaskRecord): OffsiteCoverageView;
+  ofSchedule(name: string, addedAt: number): OffsiteCoverageView;
 }
 
 const UNLISTED: Gap = { dataAt: null, reason: 'the snapshot lacks the data of too many tasks to list them' };
-const none = (reason: string): OffsiteCopyView => ({
+const none = (reason: string): OffsiteCoverageView => ({
   state: 'none',
   target: null,
   snapshotAt: null,
@@ -41,7 +41,7 @@ function isNotFound({ results }: Target): boolean {
   return conclusive?.error !== undefined;
 }
 
-function copyAt(target: Target, { names, createdAt, gap }: Subject, wall: number): OffsiteCopyView | undefined {
+function coverageAt(target: Target, { names, createdAt, gap }: Subject, wall: number): OffsiteCoverageView | undefined {
   const { snapshot } = target;
   if (snapshot === undefined || createdAt > snapshot.dataAt) return undefined;
   const gaps: Gap[] = [gap ?? [], snapshot.gaps.filter(({ task }) => names.includes(task))].flat();
@@ -49,17 +49,17 @@ function copyAt(target: Target, { names, createdAt, gap }: Subject, wall: number
   const [{ dataAt, reason } = { dataAt: snapshot.dataAt, reason: '' }] = gaps.sort(
     (a, b) => (a.dataAt ?? 0) - (b.dataAt ?? 0),
   );
-  const copy = { target: target.name, snapshotAt: snapshot.dataAt, dataAt, reason };
+  const view = { target: target.name, snapshotAt: snapshot.dataAt, dataAt, reason };
   if (isNotFound(target))
-    return { ...copy, state: 'not-found', reason: `the last run found no snapshots at ${target.name}` };
+    return { ...view, state: 'not-found', reason: `the last run found no snapshots at ${target.name}` };
   if (target.check?.problems.length && !target.check.isNewestIntact)
-    return { ...copy, state: 'damaged', reason: `${target.name} is damaged` };
-  if (dataAt === null) return { ...copy, state: 'incomplete' };
-  return { ...copy, state: isStale(target, wall) || wall - dataAt > staleAfterMs(target) ? 'stale' : 'ok' };
+    return { ...view, state: 'damaged', reason: `${target.name} is damaged` };
+  if (dataAt === null) return { ...view, state: 'incomplete' };
+  return { ...view, state: isStale(target, wall) || wall - dataAt > staleAfterMs(target) ? 'stale' : 'ok' };
 }
 
-/** Higher is better: a whole copy, then one that is not in doubt, then a fresh one. A time in the future says nothing. */
-function rank({ state, dataAt, snapshotAt }: OffsiteCopyView, wall: number): number[] {
+/** Higher is better: a whole snapshot, then one that is not in doubt, then a fresh one. A time in the future says nothing. */
+function rank({ state, dataAt, snapshotAt }: OffsiteCoverageView, wall: number): number[] {
   const at = dataAt ?? snapshotAt ?? 0;
   return [
     Number(dataAt !== null),
@@ -71,16 +71,16 @@ function rank({ state, dataAt, snapshotAt }: OffsiteCopyView, wall: number): num
 export function coverageOf(state: ClusterState, wall: number): Coverage {
   const all = [...targets.all(state).values()].sort((a, b) => (a.name < b.name ? -1 : 1));
 
-  function compare(a: OffsiteCopyView, b: OffsiteCopyView): number {
+  function compare(a: OffsiteCoverageView, b: OffsiteCoverageView): number {
     const ofA = rank(a, wall);
     return rank(b, wall).reduce((order, value, i) => order || value - (ofA[i] ?? 0), 0);
   }
 
-  function best(subject: Subject): OffsiteCopyView {
+  function best(subject: Subject): OffsiteCoverageView {
     if (all.length === 0) return none('there is no off-site target');
-    const [copy] = all.flatMap((target) => copyAt(target, subject, wall) ?? []).sort(compare);
+    const [view] = all.flatMap((target) => coverageAt(target, subject, wall) ?? []).sort(compare);
     return (
-      copy ??
+      view ??
       none(
         all.some(({ snapshot }) => snapshot)
           ? 'created after the newest snapshot'

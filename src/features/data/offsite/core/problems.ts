@@ -16,7 +16,7 @@ function staleness(target: Target, wall: number): string | undefined {
   const { snapshot, addedAt, backup } = target;
   if (!isStale(target, wall)) {
     const gap = snapshot?.gaps.find(({ dataAt }) => wall - (dataAt ?? wall) > staleAfterMs(target));
-    return gap && `its copy of ${gap.task} is ${roughly(wall - (gap.dataAt ?? wall))} old: ${gap.reason}`;
+    return gap && `its data of ${gap.task} is ${roughly(wall - (gap.dataAt ?? wall))} old: ${gap.reason}`;
   }
   const error = backup.error ? `: ${backup.error.message}` : '';
   if (snapshot === undefined)

@@ -15,7 +15,7 @@ import { CHUNKS_PER_QUESTION, failureOf, Question, StoredSnapshot, StoredStack }
 import { openAccess, readConnection } from './access.ts';
 import { inRunner } from './runner-process.ts';
 
-// Reads snapshots of a target for the file browser and for copies of stacks. A runner on a machine that can reach the target answers, and ends when idle.
+// Reads snapshots of a target for the file browser and for test stacks. A runner on a machine that can reach the target answers, and ends when idle.
 
 const METHOD_READ = 'offsite.read';
 const IDLE_MS = 120_000;

@@ -51,7 +51,7 @@ export function presentSeed(state: ClusterState, seed: string, untilMs = Number.
   return edited !== undefined && isStored(state, edited) ? edited : seed;
 }
 
-/** By volume: the seeds of the binds that the task only reads. A stack's copy keeps the files that it began with. */
+/** By volume: the seeds of the binds that the task only reads. A test stack keeps the files that it began with. */
 export function copiedBinds(spec: TaskSpec): Map<string, string> {
   const volumes = isInTestStack(spec) ? [] : spec.volumes;
   const isWritten = (volume: string): boolean => volumes.some(({ name, readOnly }) => name === volume && !readOnly);

@@ -206,9 +206,9 @@ export class OutageTracker {
   }
 
   #replicasOn(node: NodeId, key: SlotKey): readonly ReplicaFact[] {
-    const copies = this.#view.facts().get(node)?.copies ?? [];
-    const bySlot = this.#bySlot.get(copies) ?? Map.groupBy(copies, slotText);
-    this.#bySlot.set(copies, bySlot);
+    const replicas = this.#view.facts().get(node)?.copies ?? [];
+    const bySlot = this.#bySlot.get(replicas) ?? Map.groupBy(replicas, slotText);
+    this.#bySlot.set(replicas, bySlot);
     return bySlot.get(slotText(key)) ?? [];
   }
 

@@ -150,7 +150,7 @@ class ClusterCopy {
     for (const [node, facts] of this.#facts) {
       if (!this.#now.isAlive(node)) continue;
       const known = new Map(facts.copies.map((fact) => [slotText(fact), fact]));
-      const copies = this.#slots(this.#state.assignments.get(node)?.values() ?? []).map((one): ReplicaFact => {
+      const replicas = this.#slots(this.#state.assignments.get(node)?.values() ?? []).map((one): ReplicaFact => {
         const { slot, generation } = one.slot;
         const fact = known.get(keyOf(one));
         const names = { taskId: one.task.id, slot, generation };
@@ -159,7 +159,7 @@ class ClusterCopy {
         const isFailing = fact.health === 'unhealthy' || fact.state === 'failed' || fact.restarts > 0;
         return isFailing ? fact : { ...fact, state: 'running', health: 'healthy' };
       });
-      this.#facts.set(node, { ...facts, copies });
+      this.#facts.set(node, { ...facts, copies: replicas });
     }
     for (const command of passingReports(this.view())) this.apply(command);
   }

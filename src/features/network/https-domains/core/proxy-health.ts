@@ -30,8 +30,8 @@ function observeProxy(view: ClusterView, id: NodeId): Observation {
   const [machine, proxy] = [observeMachine(view, id), taskNamed(state, PROXY_TASK)];
   if (proxy?.desired !== 'running') return 'down';
   if (machine !== 'up') return machine;
-  const { runtimes, copies = [] } = facts.get(id) ?? {};
-  const isHealthy = copies.some(
+  const { runtimes, copies: replicas = [] } = facts.get(id) ?? {};
+  const isHealthy = replicas.some(
     (one) => one.taskId === proxy.id && one.state === 'running' && one.health === 'healthy',
   );
   return isHealthy && runtimes?.includes('docker') ? 'up' : 'failing';

@@ -149,8 +149,8 @@ function knownReplicas({ state, facts, previous = [] }: DirectoryInput): Service
   const unreported = new Map(previous.map((one) => [`${one.node}/${one.taskId}/${one.slot}`, one]));
   const wasHealthy = new Set(previous.filter((one) => one.healthy).map((one) => one.address ?? one.startId));
   const replicas: ServiceReplica[] = [];
-  for (const [node, { copies }] of facts) {
-    for (const fact of copies) {
+  for (const [node, { copies: reported }] of facts) {
+    for (const fact of reported) {
       const { taskId, slot, generation, address, ports, health, state: phase } = fact;
       if (phase !== 'preparing') unreported.delete(`${node}/${taskId}/${slot}`);
       if (phase !== 'running' && phase !== 'stopping') continue;

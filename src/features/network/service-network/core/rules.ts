@@ -25,7 +25,7 @@ export interface RulesInput extends PortsInput, ClientsInput {
   readonly dockerContainers?: readonly { readonly network: string; readonly address: string }[];
   /** Local containers of removed tasks that had no way out, until they have stopped. */
   readonly stillInternal?: readonly string[];
-  /** Those of them that belonged to a copy of a stack. */
+  /** Those of them that belonged to a test stack. */
   readonly stillIsolated?: readonly string[];
   /** False until the DNS server listens on `GATEWAY_DNS_PORT`. */
   readonly redirectsDns: boolean;
@@ -258,7 +258,7 @@ function addWaysOut({ chains, sets }: Ruleset, input: RulesInput, local: readonl
   chains.set('lan_sources', { rules: [...new Set(rules)] });
 }
 
-/** An internal network still reaches its machine's own servers at the gateway. A copy of a stack reaches only DNS there. */
+/** An internal network still reaches its machine's own servers at the gateway. A test stack reaches only DNS there. */
 function addTestStacks({ chains, sets }: Ruleset, input: RulesInput, local: readonly LocalContainer[]): void {
   const elements = new Set([
     ...local.flatMap(({ spec, address }) => (isInTestStack(spec) ? address : [])),

@@ -22,7 +22,7 @@ export function withoutWithheldAddress(state: ClusterState, spec: TaskSpec): Tas
   return rest;
 }
 
-/** The network treats an isolated task as a copy of itself, which reaches no server of its machine and gets no request of a proxy. */
+/** The network treats an isolated task like one of a test stack, which reaches no server of its machine and gets no request of a proxy. */
 export function asNetworkSees(state: ClusterState, spec: TaskSpec): TaskSpec {
   if (!isWithheld(state, isolationId(spec))) return spec;
   return { ...withIsolatedNetworking(spec), copyOf: { stack: spec.stack ?? '', task: spec.name } };

@@ -193,7 +193,7 @@ it.skipIf(lacks('lab', 'program:nft'))(
       [`t3 ${LAN}`]: 'none',
       't3 10.201.0.4': 't4 10.201.0.3',
       't8 192.0.2.200': 'refused',
-      // Unlike an internal network, a stack's copy does not reach its machine's servers at the gateway.
+      // Unlike an internal network, a test stack does not reach its machine's servers at the gateway.
       't3 10.201.0.1': 'machine 10.201.0.3',
       't9 10.201.0.1': 'refused',
       't8 10.201.0.1': 'refused',
