@@ -1,8 +1,9 @@
 import { type Ledger, marginOf, reserveFor, roomFor, type Use } from './ledger.ts';
 
-// Decides what gives way when a disk or the quota of backups is short. `storage/blobs/space-keeper.ts` carries that out.
+// Chooses the next item to delete when a write does not fit on its disk or in the quota of backups. An item "gives way" when it is
+// deleted for that reason. `storage/blobs/space-keeper.ts` deletes the item, measures again and repeats the question.
 
-/** What gives way, first to last. */
+/** The kinds of items, in the order in which they are deleted. */
 export const GIVE_WAY_ORDER = [
   /** A test stack, under the name that the API has. */
   'stack-copy',
@@ -33,6 +34,7 @@ export interface PlannedRoom {
   readonly keepFreeBytes?: number | undefined;
 }
 
+/** An item that can be deleted to free space. */
 export interface Reclaimable {
   readonly kind: Kind;
   readonly id: string;
@@ -44,6 +46,7 @@ export interface Reclaimable {
   readonly isFreeing?: boolean;
 }
 
+/** A request for room for `bytes`. `use` decides which reserve must stay free beside them. */
 export interface Need {
   readonly use: Use;
   readonly bytes: number;
@@ -53,10 +56,11 @@ export interface Need {
   readonly kinds?: readonly Kind[];
 }
 
+/** Returns the kinds that may be deleted for this need, in the order of deletion. */
 export const kindsFor = ({ use, kinds = QUICK_KINDS }: Need): Kind[] =>
   GIVE_WAY_ORDER.filter((one) => kinds.includes(one) && (one !== 'history' || use === 'backup'));
 
-/** The ledger once these are deleted. */
+/** Returns the ledger as it will be once `items` are deleted. */
 export function without(ledger: Ledger, items: readonly Reclaimable[]): Ledger {
   const sum = (bytesOf: (item: Reclaimable) => number): number => items.reduce((all, item) => all + bytesOf(item), 0);
   const { freeBytes, quotaLeftBytes } = ledger;
@@ -71,14 +75,14 @@ export function without(ledger: Ledger, items: readonly Reclaimable[]): Ledger {
 const WORTHWHILE_SHARE = 0.01;
 
 /**
- * Returns the item to delete next; or `enough` if the need fits, or will once what has given way is freed; or `nothing` if no deletion would help.
- * Within a kind, `items` are in the order in which they go.
+ * - An item: delete it, measure the disk, and ask again.
+ * - `enough`: delete nothing. The need fits now, or will once the deletions under way have freed their space.
+ * - `nothing`: delete nothing. The need does not fit, and all permitted deletions together would gain too little.
  */
-export function nextToGiveWay<T extends Reclaimable>(
-  measured: Ledger,
-  need: Need,
-  items: readonly T[],
-): T | 'enough' | 'nothing' {
+type Next<T> = T | 'enough' | 'nothing';
+
+/** Returns the first item, by `GIVE_WAY_ORDER` and then by its place in `items`, whose deletion helps `need` to fit. See `Next`. */
+export function nextToGiveWay<T extends Reclaimable>(measured: Ledger, need: Need, items: readonly T[]): Next<T> {
   const freeing = items.filter(({ isFreeing }) => isFreeing);
   const ledger = without(measured, freeing);
   const room = roomFor(need.use, ledger);
@@ -91,21 +95,24 @@ export function nextToGiveWay<T extends Reclaimable>(
     items.filter((item) => item.kind === kind && !item.isFreeing && gainOf(item) > 0),
   );
   const worthwhile = useful.filter((item) => gainOf(item) >= WORTHWHILE_SHARE * shortBytes);
-  const helps = (some: readonly T[]): boolean =>
+  const gainsEnough = (some: readonly T[]): boolean =>
     roomFor(need.use, without(ledger, some)) - room >= (need.minGainBytes ?? shortBytes);
-  return [worthwhile, useful].find(helps)?.[0] ?? 'nothing';
+  if (gainsEnough(worthwhile)) return worthwhile[0] ?? 'nothing';
+  if (gainsEnough(useful)) return useful[0] ?? 'nothing';
+  return 'nothing';
 }
 
 /**
- * Likewise while the chunks of `deferred` wait for their collection. A backup waits for them. Other writes do not, if something can go
- * whose space comes back at once.
+ * Returns the same as `nextToGiveWay`, given `deferred` items: these are deleted, but their chunks use the disk until the next collection.
+ * If that collection will make the need fit, a backup gets `enough` and waits for it. Any other write gets an item whose space
+ * comes back at once, and `enough` only if no such item helps.
  */
 export function nextDespiteDelay<T extends Reclaimable>(
   ledger: Ledger,
   need: Need,
   items: readonly T[],
   deferred: readonly Reclaimable[],
-): T | 'enough' | 'nothing' {
+): Next<T> {
   const next = nextToGiveWay(without(ledger, deferred), need, items);
   if (next !== 'enough' || need.use === 'backup') return next;
   const withoutChunks = items.map((item) => ({ ...item, bytes: item.bytes - (item.storeBytes ?? 0), item }));
@@ -113,14 +120,17 @@ export function nextDespiteDelay<T extends Reclaimable>(
   return typeof atOnce === 'string' ? next : atOnce.item;
 }
 
-/** The standing need of every disk: it does not get full while something can give way. Less than `minGainBytes` would not last. */
+/**
+ * Returns the need that is checked routinely on every disk: a margin above its reserve. Items are deleted only if together they
+ * restore the reserve and free as much again, since a smaller gain would soon be used up.
+ */
 export const needOfDisk = (ledger: Ledger): Need => ({
   use: 'files',
   bytes: marginOf(ledger),
   minGainBytes: reserveFor('files', ledger) + Math.max(0, -roomFor('files', ledger)),
 });
 
-/** The standing need of the engine's disk, before an image of `comingBytes` arrives. */
+/** Returns the need of the engine's disk before an image of `comingBytes` arrives. Only old images are deleted for it. */
 export const needOfImages = (comingBytes: number): Need => ({
   use: 'old-image',
   bytes: comingBytes,
@@ -128,7 +138,7 @@ export const needOfImages = (comingBytes: number): Need => ({
   kinds: ['unused-image', 'earlier-image'],
 });
 
-/** For a write of unknown size that has failed. The room grows in steps of a quarter, so that little more goes than is needed. */
+/** Returns the need after a write of unknown size has failed. It asks for a quarter more room, so that few items are deleted needlessly. */
 export function needAfterFailure(ledger: Ledger): Need {
   const room = Math.max(0, roomFor('files', ledger));
   const stepBytes = Math.max(room / 4, marginOf(ledger));
