@@ -110,7 +110,8 @@ export const isSeedSet = (id: DataSetId): boolean => SEED.test(partsOfDataSet(id
  */
 export function openTrash(change: Change, entry: Omit<TrashEntry, 'at'>, tasks: readonly TaskRecord[]): void {
   const { state } = change;
-  if (trashEntries.all(state).size >= TRASH_LIMITS.entries) drop(change, entryIds(state).slice(0, 1));
+  const oldest = trashEntries.all(state).size >= TRASH_LIMITS.entries ? entryIds(state)[0] : undefined;
+  if (oldest !== undefined) drop(change, [{ kind: 'entry', entryId: oldest }]);
   const id = String(change.index);
   trashEntries.put(change, id, { ...entry, at: change.at });
   const keep = (prefix: string, key: string, value: unknown): void => {
@@ -183,15 +184,32 @@ export const trashedBackups = (state: ClusterState): BackupRecord[] =>
 export const isTrashedVolume = (state: ClusterState, id: string): boolean =>
   [...trashedVolumes.all(state).values()].some((volume) => volume.id === id);
 
-/** Ends the id that stands for those volumes of an entry whose data is all in its backups. */
-const COPIES = '.copies';
+/**
+ * A deletion from the trash. `entry` deletes the entry with all that it has. `saved-volumes` deletes only those of its replicated
+ * volumes whose data is all in its backups, so the entry can still be restored.
+ */
+interface TrashDeletion {
+  readonly kind: 'entry' | 'saved-volumes';
+  readonly entryId: string;
+}
 
-const isRedundant = (state: ClusterState, key: string, volume: VolumeRecord): boolean =>
+/** In the stored command `trash.drop`, a deletion is the id of its entry, and this suffix marks `saved-volumes`. */
+const SAVED_VOLUMES_SUFFIX = '.copies';
+
+/** Returns the element of `ids` in `dropTrash` that stands for the deletion. */
+export const encodeDeletion = ({ kind, entryId }: TrashDeletion): string =>
+  kind === 'entry' ? entryId : entryId + SAVED_VOLUMES_SUFFIX;
+
+const decodeDeletion = (id: string): TrashDeletion =>
+  id.endsWith(SAVED_VOLUMES_SUFFIX)
+    ? { kind: 'saved-volumes', entryId: id.slice(0, -SAVED_VOLUMES_SUFFIX.length) }
+    : { kind: 'entry', entryId: id };
+
+const isSaved = (state: ClusterState, key: string, volume: VolumeRecord): boolean =>
   isSavedIn(volume, trashedData.get(state, key));
 
-export interface TrashUse {
-  /** For `dropTrash`. */
-  readonly id: string;
+/** The space that a deletion would free on one machine. */
+export interface TrashUse extends TrashDeletion {
   readonly name: string;
   readonly at: number;
   /** An estimate of its chunks in the machine's store. */
@@ -202,21 +220,23 @@ export interface TrashUse {
 }
 
 /**
- * What uses space on a machine, in the order in which it gives way. First come the volumes whose data is all in backups, since an
- * entry is whole without them. Then come the entries, oldest first.
+ * Returns the deletions that would free space on a machine, in the order in which to make them: first the saved volumes of all
+ * entries, which loses no data, and then the entries, oldest first. Each volume counts for only one of the two.
  */
 export function trashOn(state: ClusterState, node: NodeId): TrashUse[] {
-  const uses = trashContents(state).map(({ id, name, at, sets, volumes }) => {
-    const here = [...volumes].filter(([, { inSync, stale }]) => inSync.includes(node) || stale.includes(node));
-    const use = (key: string, redundant: boolean, backupBytes: number): TrashUse => {
-      const own = here.filter(([set, volume]) => isRedundant(state, `${id}/${set}`, volume) === redundant);
+  const contents = trashContents(state);
+  const usesOf = (kind: TrashDeletion['kind']): TrashUse[] =>
+    contents.map(({ id, name, at, sets, volumes }) => {
+      const own = [...volumes].filter(([set, volume]) => {
+        const deletedWith = isSaved(state, `${id}/${set}`, volume) ? 'saved-volumes' : 'entry';
+        return deletedWith === kind && (volume.inSync.includes(node) || volume.stale.includes(node));
+      });
       const volumeBytes = own.reduce((bytes, [set]) => bytes + (newestBackup(sets.get(set))?.sizeBytes ?? 0), 0);
-      return { id: key, name, at, backupBytes, volumeIds: own.map(([, volume]) => volume.id), volumeBytes };
-    };
-    const backupBytes = [...sets.values()].reduce((bytes, set) => bytes + storedBytes(set, node), 0);
-    return { copies: use(id + COPIES, true, 0), entry: use(id, false, backupBytes) };
-  });
-  return [...uses.map(({ copies }) => copies), ...uses.map(({ entry }) => entry)].filter(
+      const deletedSets = kind === 'entry' ? [...sets.values()] : [];
+      const backupBytes = deletedSets.reduce((bytes, set) => bytes + storedBytes(set, node), 0);
+      return { kind, entryId: id, name, at, backupBytes, volumeIds: own.map(([, volume]) => volume.id), volumeBytes };
+    });
+  return [...usesOf('saved-volumes'), ...usesOf('entry')].filter(
     ({ backupBytes, volumeIds }) => backupBytes > 0 || volumeIds.length > 0,
   );
 }
@@ -234,20 +254,23 @@ export function deleteTrashEntries(change: Change, ids: readonly string[]): void
   for (const id of ids) trashEntries.delete(change, id);
 }
 
-function drop(change: Change, ids: readonly string[]): void {
+function drop(change: Change, deletions: readonly TrashDeletion[]): void {
   const { state } = change;
   for (const [key, volume] of [...trashedVolumes.all(state)].sort(([a], [b]) => (a < b ? -1 : 1))) {
-    const id = entryIdOf(key);
-    if (!ids.includes(id) && !(ids.includes(id + COPIES) && isRedundant(state, key, volume))) continue;
+    const isDeleted = deletions.some(
+      ({ kind, entryId }) => entryId === entryIdOf(key) && (kind === 'entry' || isSaved(state, key, volume)),
+    );
+    if (!isDeleted) continue;
     trashedVolumes.delete(change, key);
     discardCopies(change, volume.id);
   }
-  deleteTrashEntries(change, ids);
+  const whole = deletions.flatMap(({ kind, entryId }) => (kind === 'entry' ? entryId : []));
+  deleteTrashEntries(change, whole);
 }
 
 const WHY = { expired: 'after seven days', space: 'because a machine needs the space', emptied: 'on request' } as const;
 
-/** Deletes entries for good. Unknown ids are ignored, so a repeat changes nothing. */
+/** Makes the deletions that `ids` encode. Unknown entries are ignored, so a repeat changes nothing. Only whole entries get an event. */
 export const dropTrash = defineCommand({
   name: 'trash.drop',
   schema: Closed({
@@ -256,7 +279,7 @@ export const dropTrash = defineCommand({
   }),
   apply: (change, { ids, cause }) => {
     const entries = ids.flatMap((id) => trashEntries.get(change.state, id) ?? []);
-    drop(change, ids);
+    drop(change, ids.map(decodeDeletion));
     const names = shortList(
       entries.map(({ kind, name }) => `${kind} ${name}`),
       10,

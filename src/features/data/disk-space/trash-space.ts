@@ -1,7 +1,7 @@
 import { basename } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { discardedVolumes } from '#core/state/replicated-volumes.ts';
-import { dropTrash, trashOn } from '#core/state/trash.ts';
+import { dropTrash, encodeDeletion, trashOn } from '#core/state/trash.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { commit } from '#services/commit.ts';
 import { DEFERRED_MS, type SpaceItem } from '#storage/blobs/space-keeper.ts';
@@ -19,7 +19,8 @@ export async function trashItems(
   signal: AbortSignal,
 ): Promise<SpaceItem[]> {
   const { peer } = driver;
-  const [uses, discarded] = [trashOn(peer.state(), peer.self), discardedVolumes.all(peer.state())];
+  const uses = trashOn(peer.state(), peer.self);
+  const discarded = discardedVolumes.all(peer.state());
   const dirsOf = async (isWanted: (id: string) => boolean): Promise<string[]> =>
     (await sources.copies()).flatMap(({ dir }) => (isWanted(basename(dir)) ? dir : []));
   const bytesOf = async (isWanted: (id: string) => boolean): Promise<number> =>
@@ -42,7 +43,9 @@ export async function trashItems(
   const isRecent = (at: number): boolean => Math.abs(clock.wall() - at) < DEFERRED_MS;
   // The holders of a backup run short together, and each must wait for what another has dropped.
   const hasDropped = peer.state().events.some(({ type, at }) => type === 'trash.dropped' && isRecent(at));
-  for (const { id, at, backupBytes, volumeIds } of uses) {
+  for (const use of uses) {
+    const { at, backupBytes, volumeIds } = use;
+    const id = encodeDeletion(use);
     const storeBytes = Math.min(backupBytes, storedBytes);
     storedBytes -= storeBytes;
     const bytes = storeBytes + (volumeIds.length === 0 ? 0 : await bytesOf((one) => volumeIds.includes(one)));

@@ -6,7 +6,15 @@ import { discardedVolumes, replicatedVolumes } from '#core/state/replicated-volu
 import { createState, dumpState, restoreState } from '#core/state/snapshot.ts';
 import { applyEntry } from '#core/state/state.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { dropTrash, isTrashedVolume, TRASH_LIMITS, trashContents, trashOn } from '#core/state/trash.ts';
+import {
+  dropTrash,
+  encodeDeletion,
+  isTrashedVolume,
+  TRASH_LIMITS,
+  trashContents,
+  trashEntries,
+  trashOn,
+} from '#core/state/trash.ts';
 import { deploymentCommands } from '#features/applications/compose/core/commands.ts';
 import { type DeletedSet, removeStack } from '#features/applications/compose/core/removal.ts';
 import { revisionsOf, stageFiles } from '#features/applications/compose/core/revisions.ts';
@@ -162,6 +170,14 @@ describe('a stack in the trash', () => {
     expect(restore(id)).toEqual({ ok: true });
   });
 
+  it('takes the place of the oldest entry if the trash is full', () => {
+    const { state, downV } = cluster();
+    const ids = Array.from({ length: TRASH_LIMITS.entries }, (_, i) => String(1_000_000 + i));
+    state.tables.set(trashEntries.prefix, new Map(ids.map((id) => [id, { kind: 'task', name: 'old', at: META.at }])));
+    const added = downV();
+    expect(new Set(trashEntries.all(state).keys())).toEqual(new Set([...ids.slice(1), added]));
+  });
+
   it('keeps its replicated volume until it is dropped, and gives up first the copies that a backup has', () => {
     const { state, run, downV, restore, start } = cluster();
     const volume = { set: DB, id: VOLUME, mountId: MOUNT };
@@ -169,7 +185,7 @@ describe('a stack in the trash', () => {
     const record = replicatedVolumes.get(state, DB);
     const first = downV();
     expect([replicatedVolumes.all(state).size, discardedVolumes.all(state).size]).toEqual([0, 0]);
-    expect(trashOn(state, nodeId('n1'))).toMatchObject([{ id: first, volumeIds: [VOLUME] }]);
+    expect(trashOn(state, nodeId('n1'))).toMatchObject([{ kind: 'entry', entryId: first, volumeIds: [VOLUME] }]);
     run(dropTrash.create(META, { ids: [`${first}.copies`], cause: 'space' }));
     expect(isTrashedVolume(state, VOLUME)).toBe(true);
     expect(restore(first)).toEqual({ ok: true });
@@ -178,9 +194,13 @@ describe('a stack in the trash', () => {
     start('shop-db');
     run(markSaved.create(META, { set: DB, id: VOLUME, term: 1, root: rootOf(2) }));
     const second = downV();
-    const [copies, entry] = trashOn(state, nodeId('n1'));
-    expect([copies, entry]).toMatchObject([{ volumeIds: [VOLUME] }, { id: second, volumeIds: [] }]);
-    run(dropTrash.create(META, { ids: [copies?.id ?? ''], cause: 'space' }));
+    const uses = trashOn(state, nodeId('n1'));
+    expect(uses).toMatchObject([
+      { kind: 'saved-volumes', entryId: second, volumeIds: [VOLUME], backupBytes: 0 },
+      { kind: 'entry', entryId: second, volumeIds: [] },
+    ]);
+    expect(uses.map(encodeDeletion)).toEqual([`${second}.copies`, second]);
+    run(dropTrash.create(META, { ids: [`${second}.copies`], cause: 'space' }));
     expect([discardedVolumes.get(state, VOLUME) !== undefined, liveRoots(state).size]).toEqual([true, 3]);
     run(dropTrash.create(META, { ids: [second], cause: 'space' }));
     expect(state.events.at(-1)?.message).toBe('deleted from the trash because a machine needs the space: stack shop');
