@@ -10,7 +10,6 @@ import { ownerOf } from '#core/state/apply-data.ts';
 import { hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import { type ChunkId, type DataSetId, newestBackup } from '#model/backups.ts';
 import { readMessage } from '#model/cbor.ts';
-import { formatGeneration } from '#model/generation.ts';
 import { type NodeId, wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { Checked } from '#model/record-schemas.ts';
@@ -25,6 +24,7 @@ import { commit } from '#services/commit.ts';
 import type { BackupScheduler } from '../backup-scheduler.ts';
 import { InstantCoordinator } from './coordinator.ts';
 import { createInstantMember } from './member.ts';
+import { areSameMembers, isSameState, memberStates, type RestingState, restingState } from './member-states.ts';
 import { checkAnswer, checkJoin, checkJoined, checkReach, type Join, METHOD_JOIN, METHOD_REACH } from './messages.ts';
 
 // Takes and records the common instants of stacks, routinely and on request.
@@ -58,8 +58,8 @@ export function createStackInstants(
   const schedules = new Map<string, Schedule>();
   /** The stacks whose routine instant is under way. */
   const leading = new Set<string>();
-  /** By data set that does not run: its generation and newest backup when that was known to have all of its writes. */
-  const confirmed = new Map<DataSetId, string>();
+  /** By data set that does not run: its state when its newest backup was known to have all of its writes. */
+  const confirmed = new Map<DataSetId, RestingState>();
   const newestOf = (set: DataSetId): ChunkId | undefined => newestBackup(peer.state().dataSets.get(set))?.root;
 
   const read = <T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T =>
@@ -80,20 +80,19 @@ export function createStackInstants(
       on === peer.self ? await joinHere(join, on) : read(await request(on, METHOD_JOIN, join), checkJoined),
   });
 
-  const stateOf = ({ set, slot }: InstantMember): string => `${formatGeneration(slot.generation)} ${newestOf(set)}`;
-
   /** Whether the newest backup of a member that does not run has all of its writes. */
   async function isSaved(member: InstantMember): Promise<boolean> {
     const { set, task, slot } = member;
     if (hasUnsavedWrites(peer.state(), set)) return false;
     // A run counts as finished only once it is backed up.
-    if (slot.state.kind === 'finished' || confirmed.get(set) === stateOf(member)) return true;
+    if (slot.state.kind === 'finished' || isSameState(confirmed.get(set), restingState(peer.state(), member)))
+      return true;
     if (isActive(task)) return false;
     const saving = unlessAborted(saveLastWrites(api, set), AbortSignal.timeout(CONFIRM_TIMEOUT_MS));
     if ((await saving.catch(() => undefined))?.length !== 0) return false;
     await api.driver.readCurrent();
     for (const known of confirmed.keys()) if (!peer.state().dataSets.has(known)) confirmed.delete(known);
-    confirmed.set(set, stateOf(member));
+    confirmed.set(set, restingState(peer.state(), member));
     return true;
   }
 
@@ -103,13 +102,11 @@ export function createStackInstants(
     const areSaved = (await Promise.all(resting.map(isSaved))).every(Boolean);
     if (members.length === 0 || !areSaved) return { roots: new Map() };
     const running = members.flatMap(({ set, node }) => (node === undefined ? [] : { set, node }));
-    const restingStates = (): string =>
-      `${instantMembers(peer.state(), stack).map((one) => (one.node === undefined ? stateOf(one) : one.set))}`;
-    const before = restingStates();
+    const before = memberStates(peer.state(), stack);
     const { joined, at } = await coordinator.attempt(running, everyMs);
     const roots = new Map([...joined].flatMap(([set, { root }]) => (root === null ? [] : [[set, root] as const])));
     // A member that has started meanwhile may have written before the pause.
-    if (at === undefined || restingStates() !== before) return { roots };
+    if (at === undefined || !areSameMembers(before, memberStates(peer.state(), stack))) return { roots };
     for (const { set } of resting) roots.set(set, newestOf(set) as ChunkId);
     const backups = [...roots].map(([set, root]) => ({ set, root }));
     const last = commonInstants(backups.map(({ set }) => peer.state().dataSets.get(set))).at(-1);
