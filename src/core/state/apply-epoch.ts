@@ -40,8 +40,8 @@ export function clusterAccount(change: Change, command: CommandOf<'cluster.accou
   if (cluster?.unsettled === undefined) return refused('stale', 'nothing of an earlier epoch is waited for');
   const names = command.nodes.map((id) => peerName(change.state, id)).join(', ');
   const settled = account(change, command.nodes);
-  const outlook = settled ? '; exclusive tasks run again once old leases have run out' : '';
-  addEvent(change, 'cluster.accounted', names, `${names}: ${command.how}${outlook}`);
+  const consequence = settled ? '; exclusive tasks run again once old leases have run out' : '';
+  addEvent(change, 'cluster.accounted', names, `${names}: ${command.how}${consequence}`);
   return OK;
 }
 

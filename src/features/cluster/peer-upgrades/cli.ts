@@ -25,7 +25,7 @@ export function addReleaseForm<Options extends UpgradeOptions>(
   command
     .argument('[release]', 'directory, file or base URL of a release, to upgrade every member without SSH')
     .option('--status', 'show the latest upgrade without SSH')
-    .option('--cancel', 'let that upgrade take no further machine')
+    .option('--cancel', 'cancel that upgrade; the remaining machines keep their release')
     .option('-y, --yes', 'go on although the upgrade closes ports')
     .action(async (source: string | undefined, options: Options) => {
       const forms = [source, options.status, options.cancel].filter((one) => one !== undefined).length;

@@ -33,7 +33,7 @@ const SPECS = ['db', 'app'].map((service) =>
   }),
 );
 
-function cluster(realSpecs = SPECS) {
+function cluster(realSpecs = SPECS, version = 14) {
   const state = createState(createCatalog(FEATURE_CORES));
   const world = { now: 0, wallOffset: 0, term: 1, lost: [] as string[] };
   const run = (draft: object) =>
@@ -76,7 +76,7 @@ function cluster(realSpecs = SPECS) {
     steps = CONTROLLERS.map((one) => one.create());
   }
   for (const draft of [
-    { ...init, cluster: { ...(init as { cluster: object }).cluster, version: 14 } },
+    { ...init, cluster: { ...(init as { cluster: object }).cluster, version } },
     admit('n2'),
     admit('n3'),
   ])
@@ -92,6 +92,19 @@ function cluster(realSpecs = SPECS) {
 }
 
 describe("a test stack's records", () => {
+  it.each([
+    [14, 'copy'],
+    [15, 'test stack'],
+  ])('are announced at version %i as a %s, so that every member stores the same events', (version, noun) => {
+    const c = cluster(SPECS, version);
+    c.begin();
+    c.send('stack-copy.end', { name: TEST_STACK, reason: 'x' });
+    expect(c.state.events.filter(({ type }) => type.startsWith('stack.copy-')).map(({ message }) => message)).toEqual([
+      `${TEST_STACK} is a temporary ${noun} of stack shop`,
+      `the ${noun} ${TEST_STACK} of stack shop has ended: x`,
+    ]);
+  });
+
   it.each([
     ['stack-copy.end', { name: TEST_STACK, reason: 'x' }],
     ['stack.remove', { name: TEST_STACK, data: false }],
