@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Builds every earlier release from git history into DIRECTORY/VERSION, for the upgrade tests. Usage: build-release.sh DIRECTORY [VERSION]
-# With a version, the other releases get only their source and their packages.
+# Builds earlier releases from git history into DIRECTORY/VERSION. Usage: build-release.sh DIRECTORY [previous]
+# CI needs only the previous release, which is the last of this list. The soak needs all.
 set -euo pipefail
 RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829 0.5.0=d39e64c7 0.6.0=fd3b14fb 0.7.0=ca34ce7a 0.8.0=f119c56d)
 root=$(cd "$(dirname "$0")/../.." && pwd)
-only=${2:-}
 
 # True if the given checkout has installed every package of the release's lockfile, in the same version.
 has_packages() {
@@ -13,9 +12,6 @@ has_packages() {
     const isSame = ([path, { version }]) => path === "" || ours[path]?.version === version;
     process.exitCode = Object.entries(theirs).every(isSame) ? 0 : 1;' "$PWD" "$1"
 }
-
-# True if the programs of the release in this directory are to be built.
-is_wanted() { [[ -z $only || $1 == */"$only" ]]; }
 
 # Takes the packages from the checkout `donor` if they fit.
 build() {
@@ -29,19 +25,18 @@ build() {
   rm -rf node_modules
   if ! has_packages "$donor"; then
     npm ci --ignore-scripts --prefer-offline --no-audit --no-fund
-  elif is_wanted "$dir"; then
+  else
     mkdir node_modules
     # Hard links cannot cross file systems.
     cp -al "$donor"/node_modules/* node_modules 2>/dev/null || cp -a "$donor"/node_modules/* node_modules
-  else
-    ln -s "$donor/node_modules" node_modules
   fi
-  if is_wanted "$dir"; then node config/tooling/build.mjs; fi
+  node config/tooling/build.mjs
 }
 
 newest=${RELEASES[-1]}
 newest_dir=$(realpath -m "$1/${newest%=*}")
 (build "$newest_dir" "${newest#*=}" "$root")
+[ -z "${2:-}" ] || exit 0
 
 builds=()
 for release in "${RELEASES[@]::${#RELEASES[@]}-1}"; do

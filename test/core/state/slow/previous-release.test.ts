@@ -10,36 +10,18 @@ import * as current from '#core/state/state.ts';
 import type { Applied, ClusterState } from '#core/state/types.ts';
 import { checker } from '#model/record-schemas.ts';
 import { misfits } from '#model/released/misfit.ts';
-import { version10 } from '#model/released/v10.ts';
-import { version11 } from '#model/released/v11.ts';
-import { version12 } from '#model/released/v12.ts';
-import { version13 } from '#model/released/v13.ts';
-import { version14 } from '#model/released/v14.ts';
-import { version8 } from '#model/released/v8.ts';
-import { version9 } from '#model/released/v9.ts';
-import { REPLICATION_VERSION } from '#model/task-replication.ts';
+import { version14 as frozen } from '#model/released/v14.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { loadStateMachine, RELEASES } from '#test/fixtures/releases.ts';
+import { loadStateMachine, PREVIOUS_RELEASE, PREVIOUS_VERSION, type StateMachine } from '#test/fixtures/releases.ts';
 
-// Compares this source with that of earlier releases, without starting peers.
+// Compares this source with that of the previous release, without starting peers. test/stored has the logs of all releases.
 
-const FROZEN = [
-  ['0.2.0', version8],
-  ['0.3.0', version9],
-  ['0.4.0', version10],
-  ['0.5.0', version11],
-  ['0.6.0', version12],
-  ['0.7.0', version13],
-  ['0.8.0', version14],
-] as const;
-
-describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 }, (release, frozen) => {
-  const version = RELEASES[release];
-  /** Of the simulated clusters. CI has more than one size only for the latest release. */
-  const sizes = !lacks('soak') ? [2, 3, 5] : release === FROZEN.at(-1)?.[0] ? [2, 3] : [3];
-  let released: Awaited<ReturnType<typeof loadStateMachine>>;
+describe.skipIf(lacks('release'))('the previous release', { timeout: 180_000 }, () => {
+  /** Of the simulated clusters. */
+  const sizes = lacks('soak') ? [2, 3] : [2, 3, 5];
+  let released: StateMachine;
   beforeAll(async () => {
-    released = await loadStateMachine(release);
+    released = await loadStateMachine(PREVIOUS_RELEASE);
   });
   const originals = [World, Network].map(
     ({ prototype }) => [prototype, Object.getOwnPropertyDescriptors(prototype)] as const,
@@ -57,17 +39,7 @@ describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 
       commands: plain(Object.entries(released.COMMAND_SCHEMAS)),
       featureCommands: plain([...commands].map(([name, { schema }]) => [name, schema])),
       records: plain([...records].map(([prefix, { schema }]) => [prefix, schema])),
-      messages: plain(
-        released.MESSAGE_SCHEMAS
-          ? Object.entries(released.MESSAGE_SCHEMAS)
-          : [
-              ...Object.entries(released.CHANNELS).flatMap(([channel, schemas]) =>
-                Object.entries(schemas).map(([type, schema]) => [`${channel}/${type}`, schema] as const),
-              ),
-              ['gossip/tasks', released.SubmissionSchema],
-              ['gossip/log', released.CommittedEntries],
-            ],
-      ),
+      messages: plain(Object.entries(released.MESSAGE_SCHEMAS)),
     });
   });
 
@@ -75,14 +47,11 @@ describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 
   function holdVersion(): void {
     const { hostFacts, propose } = World.prototype;
     World.prototype.hostFacts = function (machine) {
-      const facts = hostFacts.call(this, machine);
-      // An agent reports this only to a cluster that supports replicated volumes.
-      const { canReplicate: _, ...resources } = facts.resources;
-      return Object.assign(facts, { wireVersion: version }, version < REPLICATION_VERSION && { resources });
+      return Object.assign(hostFacts.call(this, machine), { wireVersion: PREVIOUS_VERSION });
     };
     World.prototype.propose = function (machine, command, then) {
       const { type, cluster } = command;
-      const held = type === 'cluster.init' ? { cluster: { ...(cluster as object), version: version } } : {};
+      const held = type === 'cluster.init' ? { cluster: { ...(cluster as object), version: PREVIOUS_VERSION } } : {};
       propose.call(this, machine, { ...command, ...held }, then);
     };
   }
@@ -127,7 +96,8 @@ describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 
   }
 
   test('can read every message of a simulated cluster at its version, and applies every entry alike', () => {
-    const [problems, seen] = [new Set<string>(), new Set<string>()];
+    const problems = new Set<string>();
+    const seen = new Set<string>();
     holdVersion();
     checkMessages(problems, seen);
     compareApply(problems, seen);
