@@ -16,9 +16,10 @@ import { Fleet } from '#test/fixtures/fleet.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { RELEASES, releaseDist } from '#test/fixtures/releases.ts';
+import { rebootAllHosts } from '#test/fixtures/skip-releases.ts';
 
-// Release 0.5.0 adopts a Compose project from Docker, with a live folder, and rotates the cluster's keys. The peers are then upgraded
-// one at a time. A client on a fourth host writes from before the adoption until after the eject, and its record judges the data.
+// Release 0.5.0 adopts a Compose project from Docker, with a live folder, and rotates the cluster's keys. All machines are then upgraded
+// and rebooted. A client on a fourth host writes from before the adoption until after the eject, and its record judges the data.
 // Each test continues from the one before.
 
 const [HOME, OTHER, CLIENT] = [1, 2, 4];
@@ -165,7 +166,7 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
     await expectFolder('under-docker');
 
     await sh(RELEASED, 'task-org adopt --yes --storage app:/inbox=live');
-    // Away from its folder, so that the folder joins two releases during the upgrade.
+    // Away from its folder, so that two machines store the state of the live folder.
     await inSync('shop-app');
     await sh(RELEASED, `task-org migrate shop-app --to ${nodeName(OTHER)}`);
     await addNote('before-rotation');
@@ -183,24 +184,15 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
     await expectFolder('released');
   });
 
-  it('keeps its containers, its rows and its live folder while the peers are upgraded', async () => {
-    const containers = await startedContainers();
-    expect(containers).toHaveLength(2);
+  it('keeps its rows, its keys and its live folder through the upgrade', async () => {
+    for (const task of ['shop-app', 'shop-notes']) await inSync(task);
     peerDist = CURRENT;
-    for (const [node, peer] of [...peers]) {
-      for (const task of ['shop-app', 'shop-notes']) await inSync(task);
-      expect(await version()).toBe(RELEASES['0.5.0']);
-      peer.kill('SIGTERM');
-      await peer.exited;
-      await fleet.restart(node);
-      await fleet.untilAlive(HOSTS.length);
-      await expectRows();
-    }
+    await rebootAllHosts(lab, fleet, peers);
+    await expectRows();
     await expectFolder('upgraded');
     await eventually(async () => expect(await version()).toBe(RECORDS_VERSION));
     for (const host of HOSTS) expect(await keysAt(host)).toEqual(dataKeys);
     expect(await rows(NOTES_PORT)).toEqual(['under-docker', 'before-rotation', 'after-rotation']);
-    expect(await startedContainers()).toEqual(containers);
   });
 
   it('gets saved edits without an up, although the release has left no record of its folders', async () => {
@@ -211,10 +203,10 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
     }
   });
 
-  it('is not restarted by the next up of either release', async () => {
+  it('is not restarted by the next up', async () => {
     const containers = await startedContainers();
-    for (const dist of [RELEASED, CURRENT])
-      expect((await sh(dist, 'task-org up -d')).match(/shop-\w+ unchanged/g)).toHaveLength(2);
+    expect(containers).toHaveLength(2);
+    expect((await sh(CURRENT, 'task-org up -d')).match(/shop-\w+ unchanged/g)).toHaveLength(2);
     expect(await startedContainers()).toEqual(containers);
   });
 
@@ -236,6 +228,7 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
 
   it('fails over with every acknowledged row, its secret and its live folder', async () => {
     await inSync('shop-notes');
+    if ((await inSync('shop-app')) !== OTHER) await sh(CURRENT, `task-org migrate shop-app --to ${nodeName(OTHER)}`);
     expect(await inSync('shop-app')).toBe(OTHER);
     fleet.setReachable([OTHER], false);
     await lab.kill(OTHER);

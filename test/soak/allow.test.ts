@@ -60,13 +60,11 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
   }, TEST_MS);
   afterAll(() => lab.down(), TEST_MS);
 
-  it('is refused until the last machine is upgraded, which then has a file and keeps its flag', async () => {
+  it('gives an upgraded service a file, and keeps its flag', async () => {
     await ok(1, install(1, '--set', 'allow=host-ipc'), { dist: releaseDist('0.4.0') });
-    await joinCluster(2);
-    expect((await taskOrg(1, ['allow', 'host-pid'])).text).toContain('needs this release on every machine');
-    await shows(2, ['allow', 'host-pid'], new RegExp(`needs this release on every machine\n.*${FILE}`));
     await ok(1, ['service', 'update']);
     expect(await shell(1, `cat ${FILE}`)).toContain('allowFromCluster');
+    await joinCluster(2);
     await shell(2, `echo 'allow: [host-uts]' >>${FILE}`);
     await shows(
       1,

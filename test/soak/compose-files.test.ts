@@ -1,8 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { afterEach, expect, it } from 'vitest';
 import { TestCluster } from '#test/fixtures/cluster.ts';
-import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
 import { changes, StoredStack } from '#test/fixtures/stored-files.ts';
 
 const clusters: TestCluster[] = [];
@@ -37,24 +35,4 @@ it('opens the files after a rotation of the keys, and in a restored cluster', as
   expect(await after.compose('.', '-p shop checkout copy')).toMatchObject(OK);
   expect(readFileSync(after.path('copy/key'), 'utf8')).toBe('hunter2');
   expect(await after.plan('copy')).toEqual([]);
-});
-
-it.skipIf(lacks('release'))('deploys without files through an earlier release, and in a mixed cluster', async () => {
-  const cluster = new TestCluster();
-  clusters.push(cluster);
-  cluster.extras.set(2, { programs: releaseDist('0.4.0') });
-  cluster.extras.set(1, { programs: releaseDist('0.4.0') });
-  await cluster.fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
-  const shop = new StoredStack(cluster, 'shop');
-  shop.write('shop', FILES);
-  expect(await shop.compose('shop', 'up -d')).toMatchObject(OK);
-  await cluster.stop(1);
-  cluster.extras.delete(1);
-  await cluster.restart(1);
-  shop.write('shop', { '.env': 'A=2' });
-  expect(await shop.compose('shop', 'up -d')).toMatchObject(OK);
-  expect(await shop.client.get(`${shop.route}/revisions`)).toMatchObject({
-    keepsFiles: false,
-    items: [{ revision: 2, hasFiles: false }],
-  });
 });

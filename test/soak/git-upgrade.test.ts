@@ -17,14 +17,14 @@ import { Fleet } from '#test/fixtures/fleet.ts';
 import { GIT_NEEDS, GitServer, writeFiles } from '#test/fixtures/git-server.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { RELEASES, releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, PREVIOUS_VERSION, releaseDist } from '#test/fixtures/releases.ts';
 
-// Release 0.7.0 follows a repository, gives a user a second factor, and keeps the history of two tasks on one machine. The peers are then
+// The previous release follows a repository, gives a user a second factor, and keeps the history of two tasks on one machine. The peers are then
 // upgraded one at a time. A fourth host has the git server and a client that writes throughout. Each test continues from the one before.
 
 const OUTSIDE = 4;
 const PORTS = { shop: 8000, site: 8001, notes: 8002 };
-const [RELEASED, CURRENT] = [releaseDist('0.7.0'), dirname(peerProgram())];
+const [RELEASED, CURRENT] = [releaseDist(PREVIOUS_RELEASE), dirname(peerProgram())];
 const PASSWORD = 'swordfish and chips';
 const SECOND_FACTOR = '/v1/session/second-factor';
 /** The policy of the first is in git, and that of the second was set by a command. */
@@ -56,7 +56,7 @@ const withData = (port: number, backup: object, ...binds: string[]) => ({
 const eventually = <T>(check: () => Promise<T>): Promise<T> => vi.waitFor(check, { timeout: 120_000, interval: 500 });
 
 describe.skipIf(lacks('soak', 'release', 'lab', 'volumes', 'program:curl', ...GIT_NEEDS))(
-  'a cluster of 0.7.0 that follows git',
+  'a cluster of the previous release that follows git',
   { timeout: 600_000 },
   () => {
     const prefix = 'togitup';
@@ -207,7 +207,7 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'volumes', 'program:curl', ...GI
     });
 
     it('is set up by the release', async () => {
-      await eventually(async () => expect(await version()).toBe(RELEASES['0.7.0']));
+      await eventually(async () => expect(await version()).toBe(PREVIOUS_VERSION));
       git.push('Add the stacks', {
         'stacks/shop/compose.yaml': withData(PORTS.shop, { every: '5s', history: 'one-machine' }, './www:/www:ro'),
         'stacks/site/compose.yaml': {
@@ -259,7 +259,7 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'volumes', 'program:curl', ...GI
       expect(containers).toHaveLength(2);
       for (const [node, peer] of [...peers]) {
         await untilInSync();
-        expect(await version()).toBe(RELEASES['0.7.0']);
+        expect(await version()).toBe(PREVIOUS_VERSION);
         dists.set(node, CURRENT);
         peer.kill('SIGTERM');
         await peer.exited;

@@ -13,6 +13,7 @@ import { until } from '#chaos/scenario/until.ts';
 import { composeFile, IDLE, service } from '#test/differential/story.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { releaseDist } from '#test/fixtures/releases.ts';
+import { rebootAllHosts } from '#test/fixtures/skip-releases.ts';
 
 // Host names of containers that release 0.3.0 started, and of newer ones. Each test continues from the one before.
 
@@ -108,20 +109,16 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'program:nft'))('host names', { 
     await lab.down();
   }, 120_000);
 
-  it('are recorded by an upgrade, which replaces no container', async () => {
-    const before = await containers();
+  it('are recorded by an upgrade with a reboot', async () => {
+    const before = await names();
     dist = dirname(peerProgram());
-    for (const [node, peer] of [...peers]) {
-      peer.kill('SIGTERM');
-      await peer.exited;
-      await fleet.restart(node);
-    }
+    await rebootAllHosts(lab, fleet, peers);
     const kept = async () =>
       (await fleet.client(1).request<{ records: { key: string }[] }>('GET', '/v1/export')).records.filter(({ key }) =>
         key.startsWith('hostname/'),
       );
     await expect.poll(kept, WAIT).toHaveLength(4);
-    expect(await containers()).toEqual(before);
+    await expect.poll(names, WAIT).toEqual(before);
   });
 
   it('survive an update, and give way to one that is set or shared', async () => {

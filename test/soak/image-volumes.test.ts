@@ -1,23 +1,21 @@
 import { mkdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { dirname, join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { nodeName } from '#chaos/scenario/fleet.ts';
 import { Fleet } from '#test/fixtures/fleet.ts';
-import { launchPeer, peerDataDir } from '#chaos/scenario/host-peer.ts';
+import { peerDataDir } from '#chaos/scenario/host-peer.ts';
 import { createHostLab, type HostLab } from '#test/fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '#chaos/scenario/hosts/image.ts';
 import type { HostProcess } from '#chaos/scenario/hosts/types.ts';
-import { apiSocket, peerCommand } from '#chaos/scenario/peer-command.ts';
+import { apiSocket, peerCommand, peerProgram } from '#chaos/scenario/peer-command.ts';
 import { until } from '#chaos/scenario/until.ts';
-import { cli } from '#test/fixtures/cluster.ts';
-import { UNHURRIED } from '#test/fixtures/environment.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { releaseDist } from '#test/fixtures/releases.ts';
+import { rebootAllHosts } from '#test/fixtures/skip-releases.ts';
 
 // Data that release 0.1.0 left in anonymous volumes. Each test continues from the one before.
 
-const released = releaseDist('0.1.0');
 const HOSTS = [1, 2];
 const WAIT_MS = 40_000;
 const TEST_MS = 240_000;
@@ -26,10 +24,12 @@ const IDLE = ['sh', '-c', 'trap exit TERM; sleep 9999 & wait'];
 
 let lab: HostLab;
 let fleet: Fleet;
+let dist = releaseDist('0.1.0');
 const peers = new Map<number, HostProcess>();
 
 async function taskOrg(...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await cli(['--data-dir', peerDataDir(lab, 1), ...args]);
+  const command = [process.execPath, join(dist, 'task-org.js'), '--data-dir', join(lab.homeInside, 'task-org')];
+  const { code, stdout, stderr } = await lab.exec(1, [...command, ...args], { input: '', timeoutMs: TEST_MS });
   expect(code, `task-org ${args.join(' ')}: ${stdout}${stderr}`).toBe(0);
   return stdout + stderr;
 }
@@ -57,8 +57,6 @@ async function inside(name: string, script: string): Promise<string> {
 }
 
 async function startReleasedCluster(): Promise<void> {
-  // While one of two voters restarts, no lease is renewed. The release would kill the container, and delete its anonymous volume.
-  for (const [name, value] of Object.entries(UNHURRIED)) vi.stubEnv(name, value);
   lab = createHostLab({
     hosts: HOSTS.length,
     dir: join(tmpdir(), 'toivol'),
@@ -72,8 +70,8 @@ async function startReleasedCluster(): Promise<void> {
       mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
       const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
       // The release refuses settings that it does not know.
-      const program = ['env', '-u', 'TASKORG_TEST_SOAK', ...command.with(1, join(released, 'task-org-peer.js'))];
-      peers.set(node, await lab.spawn(node, 'released-peer', program));
+      const program = ['env', '-u', 'TASKORG_TEST_SOAK', ...command.with(1, join(dist, 'task-org-peer.js'))];
+      peers.set(node, await lab.spawn(node, 'peer', program));
     },
   });
   await lab.up();
@@ -95,12 +93,8 @@ describe.skipIf(lacks('release', 'lab'))("an image's VOLUME", { timeout: TEST_MS
   it('is rescued by an upgrade and survives a restart', async () => {
     await Promise.all([run('db', '-v', 'conf:/conf', IMAGE), run('plain', IMAGE)]);
     for (const name of ['db', 'plain']) await inside(name, 'touch /data/rows');
-    for (const [node, peer] of peers) {
-      peer.kill('SIGTERM');
-      await peer.exited;
-      await launchPeer(lab, node, { witness: false });
-      await fleet.ready(node);
-    }
+    dist = dirname(peerProgram());
+    await rebootAllHosts(lab, fleet, peers);
     for (const name of ['db', 'plain']) {
       await until(`${name} lists its volume`, WAIT_MS, async () =>
         (await taskOrg('inspect', name)).includes('image-data-'),

@@ -3,8 +3,6 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
-import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
 
 const clusters: TestCluster[] = [];
 let cluster: TestCluster;
@@ -119,25 +117,5 @@ describe('jobs on real peers', { timeout: 300_000 }, () => {
     writeFileSync(go, '');
     await ok('job', 'wait', 'twice');
     expect(await ok('why', 'twice')).toMatch(/more than once.*\n.* on node[23].*\n.* on node[23]: exited with code 0/);
-  });
-
-  test.skipIf(lacks('release'))('beside an older peer, a schedule is stored without shared volumes', async () => {
-    cluster = new TestCluster();
-    clusters.push(cluster);
-    cluster.extras.set(1, { programs: releaseDist('0.2.0') });
-    await cluster.fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
-    const submitted = (flags: string) =>
-      cluster.cli(2, ['job', 'submit', '-v', 'a:/a', ...flags.split(' '), '--', 'true']);
-    expect(await submitted('--schedule @daily')).toMatchObject({
-      code: 0,
-      stderr: expect.stringContaining('empty volumes'),
-    });
-    expect((await submitted('--schedule @daily --shared-volumes a')).stderr).toContain('sharedVolumes');
-    expect((await submitted('--array 1,3')).stderr).toContain('array');
-    expect((await submitted('--array 1-2 --name old --wait')).code).toBe(0);
-    const tool = join(cluster.dir, 'tool');
-    writeFileSync(tool, '#!/bin/sh\n', { mode: 0o755 });
-    expect((await cluster.cli(2, ['job', 'submit', '--wait', tool], 'ignored')).code).toBe(0);
-    expect(await ok('why', 'old.1')).toContain('old.1: ');
   });
 });

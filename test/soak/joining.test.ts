@@ -20,7 +20,7 @@ import { ApiClient } from '#client/api-client.ts';
 import type { ClusterView, TaskView } from '#services/api/schemas.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { makeRelease } from '#test/fixtures/release-artifacts.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, releaseDist } from '#test/fixtures/releases.ts';
 
 // Each way of joining, on three hosts, from the packed and installed package. INSTALLED_PREFIX reuses an installation.
 
@@ -210,23 +210,26 @@ describe.skipIf(lacks('soak', 'lab', 'program:sshd'))('joining', { timeout: 480_
     await expectRevival();
   });
 
-  it.skipIf(lacks('release'))('over SSH, with the files of a release for hosts that 0.3.0 set up', async () => {
-    await startSshServers();
-    await overSsh('up --no-install-packages', 0, `node ${releaseDist('0.3.0')}/task-org.js`);
-    await formed();
-    await storeNote('process');
-    const { id, version } = await makeRelease(join(dir, 'tar'));
-    const tarball = `task-org-${version}-linux-${process.arch}.tar.gz`;
-    await sh(1, `cp -r tar damaged; echo >>damaged/${tarball}`);
-    expect((await overSsh('upgrade --release damaged', 1)).match(/does not match its checksum/g)).toHaveLength(3);
-    expect(await sh(3, 'ls /opt/task-org/releases')).toMatch(/^0\.3\.0-\w+\n$/);
+  it.skipIf(lacks('release'))(
+    'over SSH, with the files of a release for hosts that the previous one set up',
+    async () => {
+      await startSshServers();
+      await overSsh('up --no-install-packages', 0, `node ${releaseDist(PREVIOUS_RELEASE)}/task-org.js`);
+      await formed();
+      await storeNote('process');
+      const { id, version } = await makeRelease(join(dir, 'tar'));
+      const tarball = `task-org-${version}-linux-${process.arch}.tar.gz`;
+      await sh(1, `cp -r tar damaged; echo >>damaged/${tarball}`);
+      expect((await overSsh('upgrade --release damaged', 1)).match(/does not match its checksum/g)).toHaveLength(3);
+      expect(await sh(3, 'ls /opt/task-org/releases')).toMatch(new RegExp(`^${PREVIOUS_RELEASE}-\\w+\n$`));
 
-    expect((await overSsh(`upgrade --release tar/${tarball}`)).match(/upgraded/g)).toHaveLength(3);
-    expect(await releases()).toEqual([id, id, id]);
-    expect(await sh(3, 'readlink /opt/task-org/current')).toBe(`/opt/task-org/releases/${id}\n`);
-    expect(await sh(3, '/usr/local/bin/task-org service status --format json')).toContain(id);
-    await expectNote(1);
-  });
+      expect((await overSsh(`upgrade --release tar/${tarball}`)).match(/upgraded/g)).toHaveLength(3);
+      expect(await releases()).toEqual([id, id, id]);
+      expect(await sh(3, 'readlink /opt/task-org/current')).toBe(`/opt/task-org/releases/${id}\n`);
+      expect(await sh(3, '/usr/local/bin/task-org service status --format json')).toContain(id);
+      await expectNote(1);
+    },
+  );
 
   it.skipIf(lacks('program:dpkg-deb', 'program:arping', 'program:bwrap', 'program:wg'))(
     'over SSH, from and to a host with the Debian package',

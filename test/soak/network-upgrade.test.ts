@@ -14,6 +14,7 @@ import { cli } from '#test/fixtures/cluster.ts';
 import { NetworkLab, onHost, webServer } from '#test/fixtures/network-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { releaseDist } from '#test/fixtures/releases.ts';
+import { restartAllPeers } from '#test/fixtures/skip-releases.ts';
 
 // A cluster of release 0.1.0 gets the service network. Host 2 has no nftables at first, and a stub resolver holds
 // 127.0.0.53 on host 1. Each test continues from the one before.
@@ -39,9 +40,11 @@ const mainProcesses = (): Promise<string[]> => Promise.all(HOSTS.map((host) => n
 /** Starts a web server on each host with the released peers, then replaces the peers. */
 async function upgradeCluster(): Promise<void> {
   const peers = new Map<number, HostProcess>();
+  let isUpgraded = false;
   const fleet = new Fleet({
     socketPath: (node) => apiSocket(peerDataDir(lab, node)),
     launch: async (node, options) => {
+      if (isUpgraded) return void (await launchPeer(lab, node, options, ['--set', `dns.listen=${lab.address(node)}`]));
       mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
       const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
       const released = command.with(1, join(releaseDist('0.1.0'), 'task-org-peer.js'));
@@ -52,16 +55,12 @@ async function upgradeCluster(): Promise<void> {
   try {
     await fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
     for (const host of HOSTS) {
-      await net.api.json('POST', '/v1/tasks', webServer(`old${host}`, { ...onHost(host), ports: ['8081:80'] }));
+      await fleet.submit(webServer(`old${host}`, { ...onHost(host), ports: ['8081:80'] }));
       await vi.waitFor(async () => expect(await published(host, 8081)).toBe(`old${host}.0`), 60_000);
     }
     before = await mainProcesses();
-    for (const [node, peer] of peers) {
-      peer.kill('SIGTERM');
-      await peer.exited;
-      await launchPeer(lab, node, { witness: false }, ['--set', `dns.listen=${lab.address(node)}`]);
-      await fleet.ready(node);
-    }
+    isUpgraded = true;
+    await restartAllPeers(fleet, peers);
   } finally {
     fleet.close();
   }

@@ -13,9 +13,9 @@ import { Fleet } from '#test/fixtures/fleet.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { NOT_ON_FIRST, onHost, webServer } from '#test/fixtures/network-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { RELEASES, releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, PREVIOUS_VERSION, releaseDist } from '#test/fixtures/releases.ts';
 
-// Release 0.3.0 has a port for each feature. Its cluster is upgraded one host at a time, and at each step every kind of traffic must
+// A cluster of the previous release is upgraded one host at a time, and at each step every kind of traffic must
 // pass in both directions between hosts 2 and 3. Each test continues from the one before.
 
 const HOSTS = [1, 2, 3];
@@ -32,10 +32,9 @@ describe.skipIf(lacks(...NEEDS))('traffic between releases', { timeout: 400_000 
   const dataDir = join(lab.homeInside, 'task-org');
   const peers = new Map<number, HostProcess>();
   const upgraded = new Set<number>();
-  const distOf = (host: number): string => (upgraded.has(host) ? dirname(peerProgram()) : releaseDist('0.3.0'));
-  // The release refuses settings that it does not know.
-  const program = (host: number, name: string): string[] =>
-    ['env', '-u', 'TASKORG_TEST_DOCKER', '-u', 'TASKORG_TEST_SOAK'].concat(process.execPath, join(distOf(host), name));
+  const distOf = (host: number): string =>
+    upgraded.has(host) ? dirname(peerProgram()) : releaseDist(PREVIOUS_RELEASE);
+  const program = (host: number, name: string): string[] => [process.execPath, join(distOf(host), name)];
   const fleet = new Fleet({
     socketPath: (node) => apiSocket(peerDataDir(lab, node)),
     launch: async (node, options) => {
@@ -63,7 +62,7 @@ describe.skipIf(lacks(...NEEDS))('traffic between releases', { timeout: 400_000 
     await peers.get(host)?.exited;
     await fleet.restart(host);
     await fleet.untilAlive(HOSTS.length);
-    const isOld = (pid: number) => commandLine(pid).includes(join(releaseDist('0.3.0'), 'volume-server.js'));
+    const isOld = (pid: number) => commandLine(pid).includes(join(releaseDist(PREVIOUS_RELEASE), 'volume-server.js'));
     await eventually(() => lab.pids(host).filter(isOld)).toEqual([]);
   }
 
@@ -108,7 +107,7 @@ describe.skipIf(lacks(...NEEDS))('traffic between releases', { timeout: 400_000 
   });
 
   it('starts on the release', async () => {
-    await eventually(version).toBe(RELEASES['0.3.0']);
+    await eventually(version).toBe(PREVIOUS_VERSION);
     for (const host of HOSTS) await fleet.submit(webServer(`web${host}`, onHost(host)));
     const withData = { ...NOT_ON_FIRST, volumes: ['data:/data'] };
     await fleet.submit(webServer('db', { ...withData, replication: 'sync' }));
@@ -124,7 +123,7 @@ describe.skipIf(lacks(...NEEDS))('traffic between releases', { timeout: 400_000 
   it('passes between upgraded hosts, while the release keeps the version down', async () => {
     await upgrade(3);
     await expectTraffic();
-    expect(await version()).toBe(RELEASES['0.3.0']);
+    expect(await version()).toBe(PREVIOUS_VERSION);
   });
 
   it('passes once the version has risen', async () => {

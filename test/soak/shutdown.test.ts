@@ -10,7 +10,7 @@ import { cli, TestCluster } from '#test/fixtures/cluster.ts';
 import { fleetOnHosts } from '#test/fixtures/fleet.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, releaseDist } from '#test/fixtures/releases.ts';
 import { Counter } from '#test/fixtures/replicated-counter.ts';
 
 // Shutdowns under clients that write, each followed by a power cut. No periodic backup falls into the test.
@@ -214,13 +214,13 @@ it.skipIf(lacks('soak', 'linux'))(
 );
 
 it.skipIf(lacks('soak', 'release', 'volumes'))(
-  'a shutdown hands tasks over to machines and a master of 0.4.0',
+  'a shutdown hands tasks over to machines and a master of the previous release',
   { timeout: 300_000 },
   async () => {
     const cluster = new TestCluster();
     onTestFinished(() => cluster.dispose());
-    cluster.extras.set(1, { programs: releaseDist('0.4.0'), args: ['--set', 'priority=10'] });
-    cluster.extras.set(3, { programs: releaseDist('0.4.0'), args: [] });
+    cluster.extras.set(1, { programs: releaseDist(PREVIOUS_RELEASE), args: ['--set', 'priority=10'] });
+    cluster.extras.set(3, { programs: releaseDist(PREVIOUS_RELEASE), args: [] });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
     const replicated = await new Counter(cluster, 'db').run();
     const backedUp = await new Counter(cluster, 'files').run({ replication: 'none', backup: { every: '1h' } });

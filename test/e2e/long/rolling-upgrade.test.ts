@@ -8,15 +8,15 @@ import { until } from '#chaos/scenario/until.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, PREVIOUS_VERSION, releaseDist } from '#test/fixtures/releases.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
-// A cluster of release 0.8.0 is upgraded one peer at a time; each test continues from the one before.
-//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run test:e2e -- upgrade
+// A cluster of the previous release is upgraded one peer at a time; each test continues from the one before.
+//   config/tooling/build-release.sh DIR previous && EARLIER_RELEASES=DIR npm run test:e2e -- upgrade
 
-const released = releaseDist('0.8.0');
+const released = releaseDist(PREVIOUS_RELEASE);
 
-describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
+describe.skipIf(lacks('release'))('an upgrade from the previous release', () => {
   let cluster: TestCluster;
   let releasedBackup: string;
   beforeAll(async () => {
@@ -56,7 +56,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
     writeFileSync(await rowsFile(cluster), 'written before the upgrade');
     // A task of its own, so that no later backup displaces this one.
     await cluster.fleet.submit(sleeper('archive', { ...withData, backup: { every: '1h', copies: 2 } }));
-    writeFileSync(await rowsFile(cluster, 'archive'), 'backed up by 0.8.0');
+    writeFileSync(await rowsFile(cluster, 'archive'), 'backed up by the release');
     await releasedCli(1, 'backup', 'now', 'archive');
     const { items } = await cluster.call<{ items: BackupView[] }>(1, 'GET', '/v1/backups?task=archive');
     releasedBackup = items.find((one) => one.newest)?.id ?? 'none';
@@ -86,7 +86,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
     expect(await storesChoice('meanwhile')).toBe(false);
     await cluster.untilRunning(1, 'meanwhile');
     expect((await cluster.cluster(1)).version).toMatchObject({
-      current: 14,
+      current: PREVIOUS_VERSION,
       waitingFor: expect.arrayContaining(['node3']),
     });
     await cluster.restart(3);
@@ -112,7 +112,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.8.0', () => {
     expect(await cluster.cli(1, ['restore', 'archive', '--backup', releasedBackup, '--yes'])).toMatchObject({
       code: 0,
     });
-    expect(readFileSync(await rowsFile(cluster, 'archive'), 'utf8')).toBe('backed up by 0.8.0');
+    expect(readFileSync(await rowsFile(cluster, 'archive'), 'utf8')).toBe('backed up by the release');
   });
 
   test('the released client drives the upgraded peers', async () => {

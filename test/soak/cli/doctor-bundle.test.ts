@@ -4,14 +4,13 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, statSync, writeFile
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, expect, it } from 'vitest';
 import { until } from '#chaos/scenario/until.ts';
 import { ApiClient } from '#client/api-client.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 import { freePeerPort } from '#test/fixtures/free-port.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
 
 /** Each secret, with the place where it was planted. */
 const secrets = new Map<string, string>();
@@ -53,10 +52,10 @@ const encodings = (secret: string): string[] => [
 ];
 
 /** Writes a bundle on node1, checks it for every secret, and returns a reader of its files. */
-async function bundle(of = cluster) {
-  const dir = mkdtempSync(join(of.dir, 'bundle-'));
+async function bundle() {
+  const dir = mkdtempSync(join(cluster.dir, 'bundle-'));
   const file = join(dir, 'report.tar.gz');
-  const ran = await of.cli(1, ['doctor', '--bundle', file]);
+  const ran = await cluster.cli(1, ['doctor', '--bundle', file]);
   expect(ran, ran.stderr).toMatchObject({ code: 0 });
   expect(statSync(file).mode & 0o777).toBe(0o600);
   const all = execFileSync('gzip', ['-dc', file], { encoding: 'utf8', maxBuffer: Infinity });
@@ -199,20 +198,4 @@ it('works without a majority, and without a peer', { timeout: 120_000 }, async (
   expect(down.text('bundle.json')).toMatch(/does not answer|no peer is running/);
   expect(down.text('doctor.json')).toContain('"check": "disk"');
   expect(down.text('peer.log')).toContain('peer is up');
-});
-
-it.skipIf(lacks('soak', 'release'))('lists a machine of release 0.4.0 as too old', { timeout: 120_000 }, async () => {
-  const mixed = new TestCluster();
-  onTestFinished(() => mixed.dispose());
-  for (const node of [1, 2]) mixed.extras.set(node, { programs: releaseDist('0.4.0') });
-  await mixed.fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
-  expect((await bundle(mixed)).json('nodes')).toHaveLength(2);
-  await mixed.stop(1);
-  mixed.extras.delete(1);
-  await mixed.restart(1);
-  const { json, machines } = await bundle(mixed);
-  expect(machines()).toEqual(['node1']);
-  expect(json('bundle').missing).toEqual([
-    { name: 'machines/node2', reason: 'its release is too old to supply diagnostics' },
-  ]);
 });

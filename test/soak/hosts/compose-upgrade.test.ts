@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { nodeName } from '#chaos/scenario/fleet.ts';
 import { Fleet } from '#test/fixtures/fleet.ts';
 import { peerDataDir } from '#chaos/scenario/host-peer.ts';
@@ -13,6 +13,7 @@ import { RECORDS_VERSION } from '#model/wire.ts';
 import { composeFile, IDLE, serve, service } from '#test/differential/story.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { releaseDist } from '#test/fixtures/releases.ts';
+import { rebootAllHosts } from '#test/fixtures/skip-releases.ts';
 
 // A stack that release 0.2.0 deployed, with the keys whose handling has changed since. Each test continues from the one before.
 
@@ -124,29 +125,26 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
       backups = await Promise.all(
         OWNERS.map(async (task) => (await taskOrg('backup', 'ls', '-q', task)).split('\n')[0] ?? ''),
       );
-      containers = await startedContainers();
     }, 180_000);
     afterAll(async () => {
       fleet.close();
       await lab.down();
     });
 
-    it('keeps its containers, data and names when the peers are upgraded', async () => {
+    it('keeps its data and names when all machines are upgraded and rebooted', async () => {
       dist = dirname(peerProgram());
-      for (const [node, peer] of [...peers]) {
-        peer.kill('SIGTERM');
-        await peer.exited;
-        await fleet.restart(node);
-      }
+      await rebootAllHosts(lab, fleet, peers);
       await expect
         .poll(() => taskOrg('cluster', 'status', '--format', 'json').then(JSON.parse), WAIT)
         .toMatchObject({
           version: { current: RECORDS_VERSION },
         });
-      await expectData();
-      expect(await lab.run(2, ['curl', '-sS', '--noproxy', '*', `${lab.address(2)}:8080`])).toBe('web\n');
+      await vi.waitFor(expectData, WAIT);
+      await expect
+        .poll(() => lab.run(2, ['curl', '-sS', '--noproxy', '*', `${lab.address(2)}:8080`]), WAIT)
+        .toBe('web\n');
+      containers = await startedContainers();
       expect(containers).toHaveLength(Object.keys(SERVICES).length);
-      expect((await startedContainers()).map(withoutName)).toEqual(containers.map(withoutName));
     });
 
     it('replaces only the container of a worker that becomes exclusive on an unchanged up', async () => {

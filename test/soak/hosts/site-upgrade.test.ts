@@ -18,9 +18,10 @@ import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { DOMAIN_NEEDS, Pebble } from '#test/fixtures/pebble.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { RELEASES, releaseDist } from '#test/fixtures/releases.ts';
+import { rebootAllHosts } from '#test/fixtures/skip-releases.ts';
 
-// Release 0.4.0 deploys a site with two domains and a replicated volume, through a token that is limited to its stack. The peers are
-// then upgraded one at a time. A fourth host has the ACME CA and the client, which judges by what it stored and saw before.
+// Release 0.4.0 deploys a site with two domains and a replicated volume, through a token that is limited to its stack. All machines are
+// then upgraded and rebooted. A fourth host has the ACME CA and the client, which judges by what it stored and saw before.
 // Each test continues from the one before.
 
 const HOSTS = [1, 2, 3];
@@ -140,13 +141,6 @@ describe.skipIf(lacks('release', 'lab', 'volumes', 'program:nft', 'program:connt
         return HOSTS.findIndex((host) => nodeName(host) === replication?.primary) + 1;
       });
 
-    /** Asked of the engines. */
-    async function startedContainers(): Promise<string[]> {
-      const script = `docker ps -qf name=shop-web | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}}'`;
-      const lists = await Promise.all(HOSTS.map((host) => lab.run(host, ['sh', '-c', script])));
-      return lists.filter((list) => list !== '');
-    }
-
     beforeAll(async () => {
       await lab.up();
       mkdirSync(project);
@@ -181,34 +175,21 @@ describe.skipIf(lacks('release', 'lab', 'volumes', 'program:nft', 'program:connt
       await expectLimits(1);
     });
 
-    it('keeps its container, files, certificates and limits while the peers are upgraded', async () => {
-      const containers = await startedContainers();
-      expect(containers).toHaveLength(1);
+    it('keeps its files, certificates and limits through the upgrade', async () => {
+      await inSync();
       peerDist = CURRENT;
-      for (const [node, peer] of [...peers]) {
-        await inSync();
-        expect(await version()).toBe(RELEASES['0.4.0']);
-        peer.kill('SIGTERM');
-        await peer.exited;
-        await fleet.restart(node);
-        await fleet.untilAlive(HOSTS.length);
-        await expectSite([node]);
-        await expectLimits(node);
-        if (node === 2) await store(RELEASED, 'mixed');
-      }
+      await rebootAllHosts(lab, fleet, peers);
       await eventually(async () => expect(await version()).toBe(RECORDS_VERSION));
       await expectSite(HOSTS);
-      expect(await startedContainers()).toEqual(containers);
+      for (const host of HOSTS) await expectLimits(host);
     });
 
-    it("takes the token's deployments from both clients, but none with host access", async () => {
+    it("takes the token's deployments, but none with host access", async () => {
       const refused = await up(CURRENT, { ...WEB, privileged: true });
       expect(refused.code).not.toBe(0);
       expect(refused.stderr).toContain('privileged of shop-web');
-      for (const dist of [RELEASED, CURRENT]) {
-        const { code, stdout, stderr } = await up(dist, WEB);
-        expect([code, stdout], stderr).toEqual([0, expect.stringContaining('shop-web unchanged')]);
-      }
+      const { code, stdout, stderr } = await up(CURRENT, WEB);
+      expect([code, stdout], stderr).toEqual([0, expect.stringContaining('shop-web unchanged')]);
       await store(CURRENT, 'upgraded');
     });
 

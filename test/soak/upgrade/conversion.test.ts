@@ -14,7 +14,7 @@ import { Fleet } from '#test/fixtures/fleet.ts';
 import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { loadPostgresImage, PGDATA, POSTGRES_IMAGE } from '#test/fixtures/postgres-image.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, releaseDist } from '#test/fixtures/releases.ts';
 
 // Release 0.8.0 runs two databases on plain volumes, under clients. After the upgrade, each loses power during its conversion.
 
@@ -44,7 +44,7 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'volumes', 'postgres'))(
       launch: async (node, options) => {
         mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
         const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
-        const dist = upgraded.has(node) ? dirname(peerProgram()) : releaseDist('0.8.0');
+        const dist = upgraded.has(node) ? dirname(peerProgram()) : releaseDist(PREVIOUS_RELEASE);
         peers.set(node, await lab.spawn(node, 'peer', command.with(1, join(dist, 'task-org-peer.js'))));
       },
     });

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
@@ -7,25 +7,23 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { EndpointView } from '#features/cluster/api-access/model.ts';
 import { TaskOrgClient } from '#entry/index.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
-import type { BackupView } from '#services/api/schemas-data.ts';
 import { sleeper, TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { freePort } from '#test/fixtures/free-port.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { RELEASES, releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, PREVIOUS_VERSION, releaseDist } from '#test/fixtures/releases.ts';
 import { PATIENT_LEASES } from '#test/fixtures/environment.ts';
 
-// A cluster of release 0.2.0 that uses every feature is upgraded one peer at a time; each test continues from the one before.
+// A cluster of the previous release that uses every feature is upgraded one peer at a time; each test continues from the one before.
 //   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run soak -- upgrade/features
 
 const NODES = [1, 2, 3];
 const HANDLER = [process.execPath, new URL('../../fixtures/chain-handler.mjs', import.meta.url).pathname];
-const MANY_FILES = 20;
 const SECRET = 'swordfish';
-const programs = releaseDist('0.2.0');
+const programs = releaseDist(PREVIOUS_RELEASE);
 const env = { TASKORG_API_LISTEN: '127.0.0.1:0' };
 const eventually = <T>(check: () => Promise<T>) => vi.waitFor(check, { timeout: WAIT_MS, interval: 100 });
 
-describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 }, () => {
+describe.skipIf(lacks('release'))('an upgrade from the previous release', { timeout: 180_000 }, () => {
   let cluster: TestCluster;
   let port: number;
   let token: string;
@@ -118,29 +116,12 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
   const ok = async (node: number, ...args: string[]) =>
     expect(await cluster.cli(node, args), args.join(' ')).toMatchObject({ code: 0 });
   const fileOn = (node: number) => join(cluster.dataDir(node), `volumes/on-${node}.0/data/file`);
-  // Never called: no alert of this type fires while it exists.
-  const newerWebhook = { name: 'mismatch', url: 'http://127.0.0.1:9/', events: ['backup.mismatch'] };
-
-  /** Backs up that peer's task with many files and then without them. Version 9 holds the first of these backups. */
-  async function shrinkBackup(node: number): Promise<BackupView[]> {
-    const task = `on-${node}`;
-    const files = Array.from({ length: MANY_FILES }, (_, i) => `${fileOn(node)}-${i}`);
-    await cluster.untilRunning(1, task);
-    for (const file of files) writeFileSync(file, `round ${rounds}`);
-    await client(1).json('POST', `/v1/tasks/${task}/backup`);
-    for (const file of files) rmSync(file);
-    await client(1).json('POST', `/v1/tasks/${task}/backup`);
-    const backups = await client(1).volumes.backups({ task });
-    expect(backups.find((one) => one.newest)?.files).toBeLessThan(MANY_FILES);
-    return backups;
-  }
 
   /** Moves `db` between the first two peers. */
   async function moveData(): Promise<void> {
     await ok(1, 'migrate', 'db');
-    expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written by 0.2.0');
+    expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written by the release');
   }
-  const whyDb = async () => JSON.stringify(await client(1).tasks.why('db'));
 
   /** A peer halts at an entry that it cannot read, but only counts such a message. */
   async function expectNoPeerComplained(): Promise<void> {
@@ -155,7 +136,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
 
   test('the release holds a stack, secret, job, schedule, chain, strategy and API token, and exports them', async () => {
     const api = client(1);
-    await eventually(async () => expect(await versionAt(1)).toBe(RELEASES['0.2.0']));
+    await eventually(async () => expect(await versionAt(1)).toBe(PREVIOUS_VERSION));
     writeFileSync(join(cluster.dir, 'password'), SECRET);
     await releasedCli(1, 'secret', 'create', 'password', join(cluster.dir, 'password'));
     ({ token } = await api.tokens.create({ name: 'reader', role: 'viewer' }));
@@ -175,7 +156,7 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await cluster.fleet.submit(sleeper('db', { ...withData, constraints: ['node.name!=node3'] }));
     for (const node of [1, 3])
       await cluster.fleet.submit(sleeper(`on-${node}`, { ...withData, constraints: [`node.name==node${node}`] }));
-    writeFileSync(await rowsFile(cluster), 'written by 0.2.0');
+    writeFileSync(await rowsFile(cluster), 'written by the release');
     await releasedCli(1, 'backup', 'now', 'db');
     releasedBackup = (await api.volumes.backups({ task: 'db' })).find((one) => one.newest)?.id ?? '';
     await useEverything(1);
@@ -190,36 +171,20 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     // There and back, so that each release restores what the other backed up.
     await moveData();
     await moveData();
-    expect(await versionAt(1)).toBe(RELEASES['0.2.0']);
+    expect(await versionAt(1)).toBe(PREVIOUS_VERSION);
     await expectNoPeerComplained();
   });
 
   test('a second peer is upgraded', async () => {
     await upgrade(2);
-    expect(await versionAt(2)).toBe(RELEASES['0.2.0']);
+    expect(await versionAt(2)).toBe(PREVIOUS_VERSION);
   });
 
-  // CI has a peer that is left behind for 0.1.0, in upgrade/rolling.
-  test.skipIf(lacks('soak'))('all of it works with one peer left, under an upgraded master', async () => {
+  test('all of it works with one peer left, under an upgraded master', async () => {
     await restart(3);
     await eventually(async () => expect((await cluster.cluster(3)).masterName).toMatch(/node[12]/));
     await useEverything(2);
-    expect((await cluster.cluster(2)).version).toMatchObject({ current: RELEASES['0.2.0'], waitingFor: ['node3'] });
-    await expectNoPeerComplained();
-  });
-
-  test.skipIf(lacks('soak'))('meanwhile, what needs version 9 is left off or refused by name', async () => {
-    for (const node of [1, 3]) {
-      const backups = await shrinkBackup(node);
-      expect(backups.filter((one) => 'held' in one || 'leftOut' in one)).toEqual([]);
-      await ok(1, 'backup', 'verify', `on-${node}`);
-    }
-    await expect(client(1).json('POST', '/v1/webhooks', newerWebhook)).rejects.toThrow(
-      "'events.0' is not supported at cluster version 8",
-    );
-    await moveData();
-    expect(await whyDb()).not.toContain('missingSeconds');
-    await ok(1, 'cluster', 'configure', '--shrink-voters', 'on');
+    expect((await cluster.cluster(2)).version).toMatchObject({ current: PREVIOUS_VERSION, waitingFor: ['node3'] });
     await expectNoPeerComplained();
   });
 
@@ -243,44 +208,27 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await expectNoPeerComplained();
   });
 
-  test.skipIf(lacks('soak'))('what needs version 9 is then in use', async () => {
-    const backups = await shrinkBackup(3);
-    expect(backups.find((one) => one.newest)).toMatchObject({ leftOut: 0 });
-    expect(backups.filter((one) => one.held).map(({ files }) => files >= MANY_FILES)).toEqual([true]);
-    expect(await releasedCli(2, 'backup', 'ls', 'on-3')).toContain('on-3');
-    await ok(2, 'backup', 'release', 'on-3');
-    await client(1).json('POST', '/v1/webhooks', newerWebhook);
-    await client(1).json('DELETE', `/v1/webhooks/${newerWebhook.name}`);
-    await moveData();
-    await eventually(async () => expect(await whyDb()).toContain('"missingSeconds":0'));
-    expect(await releasedCli(2, 'why', 'db')).toContain('restored');
-    // The last peer stored this setting before its upgrade.
-    expect((await cluster.cluster(3)).voting).toMatchObject({ shrink: true });
-    await expectNoPeerComplained();
-  });
-
-  // CI has the last three for 0.1.0, in upgrade/rolling.
-  test.skipIf(lacks('soak'))('a backup that the release took restores', async () => {
+  test('a backup that the release took restores', async () => {
     writeFileSync(await rowsFile(cluster), 'overwritten');
     expect(await cluster.cli(1, ['backup', 'restore', 'db', releasedBackup, '--yes'])).toMatchObject({ code: 0 });
-    await eventually(async () => expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written by 0.2.0'));
+    await eventually(async () => expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written by the release'));
   });
 
-  test.skipIf(lacks('soak'))('the release does not open an upgraded store', async () => {
+  test('the release does not open an upgraded store', async () => {
     for (const node of NODES) await cluster.kill(node);
     cluster.extras.set(3, { programs, env });
     await (await cluster.launch(3)).says(/upgrade this peer/);
     await cluster.kill(3);
   });
 
-  test.skipIf(lacks('soak'))('the export of the release restores into a new cluster', async () => {
+  test('the export of the release restores into a new cluster', async () => {
     const fresh = await TestCluster.start(3, 0, PATIENT_LEASES);
     try {
       expect(await fresh.cli(1, ['cluster', 'restore', '--take-over', '--from', ...exportArgs()])).toMatchObject({
         code: 0,
       });
       const api = new TaskOrgClient({ dataDir: fresh.dataDir(1) });
-      expect(readFileSync(await rowsFile(fresh), 'utf8')).toBe('written by 0.2.0');
+      expect(readFileSync(await rowsFile(fresh), 'utf8')).toBe('written by the release');
       await eventually(async () => expect(await logsOf(api, 'shop_web')).toContain(`round-1 ${SECRET}`));
       await expectChainAndStrategy(api);
     } finally {

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { succeeds } from '#test/features/cluster/key-rotation/fixtures.ts';
 import { TestCluster, WAIT_MS } from '#test/fixtures/cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, releaseDist } from '#test/fixtures/releases.ts';
 
 const eventually = (check: () => unknown) => vi.waitFor(check, { timeout: 2 * WAIT_MS, interval: 500 });
 
@@ -14,7 +14,8 @@ it.skipIf(lacks('release'))(
     const cluster = new TestCluster();
     onTestFinished(() => cluster.dispose());
     const argsOf = (node: number) => ({ args: node === 3 ? ['--witness', '--runtime', 'none'] : [] });
-    for (const node of [1, 2, 3]) cluster.extras.set(node, { programs: releaseDist('0.8.0'), ...argsOf(node) });
+    for (const node of [1, 2, 3])
+      cluster.extras.set(node, { programs: releaseDist(PREVIOUS_RELEASE), ...argsOf(node) });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
     const keys = (): string[] => JSON.parse(readFileSync(join(cluster.dataDir(3), 'cluster.json'), 'utf8')).dataKeys;
     const holders = async () => (await cluster.client(2).backups('db')).items.at(-1)?.holders.toSorted();
