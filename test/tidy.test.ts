@@ -24,6 +24,7 @@ const ORDER: Record<string, number> = {
   storage: 5,
   client: 5,
   terminal: 6,
+  stored: 6,
   features: 7,
   top: 8,
 };

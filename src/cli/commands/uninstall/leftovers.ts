@@ -40,7 +40,7 @@ const STEP_MS = 20_000;
 const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/[^/]+\/mount|stack-copies\/.+)$/;
 /** Named one by one, because users keep files of their own in the data directory. */
 const PEER_FILES =
-  `bind-cover bind-homes.json caddy git-clones view mounts upgrade reserve fetched-images.json known-addresses.json known-addresses.json.tmp join-request join-error duplicate-identity peer.log peer.log.1
+  `bind-cover bind-homes.json caddy git-clones hostnames-recorded view mounts upgrade reserve fetched-images.json known-addresses.json known-addresses.json.tmp join-request join-error duplicate-identity peer.log peer.log.1
   api.port api.sock net.sock view.sock volumes.sock live.sock folders.sock live-folders.json synced-folders moves run`.split(
     /\s+/,
   );

@@ -1,3 +1,6 @@
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
 import { createCatalog } from '#core/state/catalog.ts';
@@ -42,29 +45,40 @@ it.each<Partial<TaskSpec>>([
   expect(cluster(10, fields).names()).toEqual([undefined, undefined]);
 });
 
-it("keeps the name of an earlier release's container once the cluster is upgraded, but not of a superseded one", async () => {
-  const { state, run, upgrade, names } = cluster(9);
+it("records the name of an earlier release's container once, but not that of a superseded one", async () => {
+  const { state, run, names } = cluster(14);
+  const dataDir = mkdtempSync(join(tmpdir(), 'task-org-hostnames-'));
+  onTestFinished(() => rmSync(dataDir, { recursive: true }));
   const container = (slot: number, g: number, hostname: string) => ({
-    ...{ taskId: taskId('mq'), slot, generation: { epoch: 1, g }, handle: hostname, hostname },
+    taskId: taskId('mq'),
+    slot,
+    generation: { epoch: 1, g },
+    handle: hostname,
+    hostname,
   });
   const unnamed = vi.fn(async () => [container(0, 1, 'current'), container(1, 0, 'superseded')]);
   const propose = vi.fn(async (command: Command) => ({ ok: true, result: run(command) }));
   propose.mockRejectedValueOnce(new Error('no master'));
+  const readCurrent = vi.fn(async () => ({ ok: true }));
   const facts = new Map([['n1', { runtimes: ['docker'] }]]);
   const peer = { self: 'n1', state: () => state, facts: () => facts, replicas: () => [] };
-  const keeper = hostnameKeeper({
-    driver: { peer, propose, readCurrent: async () => ({ ok: true }) },
-    clock: { wall: () => START, mono: () => 0, at: (_: number, retry: () => void) => void setImmediate(retry) },
-    log: SILENT_LOG,
-    unnamed,
-  } as unknown as Parameters<typeof hostnameKeeper>[0]);
-  onTestFinished(keeper.stop);
-  keeper.check();
-  upgrade(10);
-  keeper.check();
-  await expect.poll(names).toEqual(['current', cluster(10).names()[1]]);
-  keeper.check();
-  expect(unnamed).toHaveBeenCalledTimes(2);
+  const startPeer = (): void => {
+    const keeper = hostnameKeeper({
+      dataDir,
+      driver: { peer, propose, readCurrent },
+      clock: { wall: () => START, mono: () => 0, at: (_: number, retry: () => void) => void setImmediate(retry) },
+      log: SILENT_LOG,
+      unnamed,
+    } as unknown as Parameters<typeof hostnameKeeper>[0]);
+    onTestFinished(keeper.stop);
+    keeper.check();
+    keeper.check();
+  };
+  startPeer();
+  await expect.poll(() => existsSync(join(dataDir, 'hostnames-recorded'))).toBe(true);
+  expect(names()).toEqual(['current', cluster(14).names()[1]]);
+  startPeer();
+  expect(readCurrent).toHaveBeenCalledTimes(2);
 });
 
 it('imports the kept names of an export, except for a task that the cluster runs already', async () => {

@@ -4,7 +4,7 @@ import { parseJobDocument } from '#features/compute/jobs/document.ts';
 import { reportHtml } from '#features/compute/jobs/model/report-html.ts';
 import { buildReport, reportCsv } from '#features/compute/jobs/model/report.ts';
 import { planStress, STRESS_DEFAULTS, type StressOptions } from '#features/compute/jobs/model/stress.ts';
-import { lastLines } from '#features/compute/jobs/service/leftovers.ts';
+import { lastLines } from '#stored/job-output.ts';
 import { Bed, parsed } from './bed.ts';
 import { swarmJob } from './sample.ts';
 

@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest';
 import { openJsonFile } from '#adapters/docker/container-output.ts';
 import { LogSampler } from '#adapters/process/log-files.ts';
 import { openProcessOutput } from '#adapters/process/process-output.ts';
-import { readReleasedLog } from '#features/compute/jobs/service/leftovers.ts';
+import { readReleasedLog } from '#stored/job-output.ts';
 import { taskId } from '#model/ids.ts';
 import type { OutputReader } from '#ports/output-reader.ts';
 import { encodeFrame, FRAME } from '#services/remote/stream-frames.ts';

@@ -5,8 +5,8 @@ import { type Static, Type } from 'typebox';
 import { readOptionalText, writeWhole } from '#adapters/data-dir/data-dir.ts';
 import { parseJson } from '#model/json.ts';
 import { checker } from '#model/record-schemas.ts';
-import { SEED_CONTENT } from '#model/task-mounts.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
+import { adoptedPaths } from '#stored/adopted-paths.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { isServiceOf } from '../docker/inventory.ts';
 import { adoptedDir } from '../moves/directory.ts';
@@ -47,30 +47,14 @@ export async function writeOriginals(dataDir: string, stack: string, originals: 
   await writeWhole(fileOf(dataDir, stack), Buffer.from(JSON.stringify(originals)));
 }
 
-/** Derives the paths from the mounts of Docker's containers, for a stack that an earlier release adopted without recording them. */
-export async function pathsOfContainers(
+/** For a stack that an earlier release adopted without recording its paths. */
+export const pathsOfContainers = (
   specs: readonly TaskSpec[],
   all: readonly Docker.ContainerInfo[],
   adoptedAt: number,
-): Promise<Originals['paths']> {
-  // A container that was created later may mount other data, such as that of another clone.
-  const adopted = all.filter(({ Created }) => Created * 1000 <= adoptedAt);
-  const paths = new Map<string, Originals['paths'][number]>();
-  for (const { stack = '', service, volumes } of specs) {
-    const own = adopted.filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service);
-    for (const { Source, Name: dockerVolume, Destination } of own.flatMap(({ Mounts }) => Mounts)) {
-      const { name: volume, subPath } = volumes.find((one) => one.path === Destination) ?? {};
-      if (volume === undefined || (!dockerVolume && subPath !== SEED_CONTENT)) continue;
-      // The engine lists no source for a volume that only the image declares.
-      const path =
-        Source ||
-        (
-          await engine()
-            .getVolume(dockerVolume ?? '')
-            .inspect()
-        ).Mountpoint;
-      paths.set(path, { path, volume, ...(dockerVolume && { dockerVolume }) });
-    }
-  }
-  return [...paths.values()];
-}
+): Promise<Originals['paths']> =>
+  adoptedPaths(specs, adoptedAt, {
+    containersOf: ({ stack = '', service }) =>
+      all.filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service),
+    mountpointOf: async (volume) => (await engine().getVolume(volume).inspect()).Mountpoint,
+  });

@@ -10,7 +10,7 @@ import type { FeatureContext } from '#features/context.ts';
 import { jobs, specOf } from '../core/records.ts';
 import type { JobRecord } from '../model.ts';
 import type { JobWhy } from '../schemas.ts';
-import { readReleasedLog } from './leftovers.ts';
+import { readReleasedLog } from '#stored/job-output.ts';
 import { askMachine, METHOD_LOGS } from './rpc.ts';
 
 /** From this records version on, output is read from any machine that keeps it. */
