@@ -7,7 +7,6 @@ import { PeerConfigSchema } from '#model/config-schema.ts';
 
 /** A command, argument, flag or peer setting. A field that is false or empty is left out. */
 export interface Entry {
-  readonly help?: string;
   /** How many values it takes. */
   readonly arity?: 'one' | 'optional' | 'many';
   readonly default?: unknown;
@@ -43,8 +42,11 @@ export async function wholeProgram(): Promise<Command> {
   return program;
 }
 
-function entry(fields: { readonly [Field in keyof Entry]: Entry[Field] | undefined }): Entry {
-  const stated = STATED.exec(fields.help ?? '')
+type Described = { readonly [Field in keyof Entry]: Entry[Field] | undefined } & { readonly help?: string | undefined };
+
+/** Of the help, only the default that it states is kept. */
+function entry({ help = '', ...fields }: Described): Entry {
+  const stated = STATED.exec(help)
     ?.slice(1)
     .find(Boolean);
   const isSet = ([name, value]: [string, unknown]): boolean =>

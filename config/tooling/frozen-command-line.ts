@@ -30,7 +30,7 @@ export function frozenText({ release, commands }: Frozen): string {
 const includesAll = (all: readonly string[] = [], some: readonly string[] = []): boolean =>
   some.every((one) => all.includes(one));
 
-type Field = Exclude<keyof Entry, 'help'>;
+type Field = keyof Entry;
 
 /** Whether every command line of the release is still accepted, and means the same. */
 const IS_KEPT: { readonly [F in Field]: (was: Entry[F], now: Entry[F]) => boolean } = {

@@ -20,9 +20,6 @@ export type IncidentKind = (typeof INCIDENT_KINDS)[number];
 /** First records version with `backup-failed`. */
 export const BACKUP_INCIDENT_VERSION = 9;
 
-/** First records version with `rebooted` and `peer-restarted`. */
-export const START_INCIDENT_VERSION = 9;
-
 /** Longest reason, in characters. */
 export const INCIDENT_REASON_LENGTH = 512;
 /** Share of a task's history that incidents may take, so that a crash loop does not displace its placement decisions. */

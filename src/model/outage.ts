@@ -3,9 +3,6 @@ import { Closed, NodeIdSchema, Whole } from './record-schemas.ts';
 
 // How long a replica was away in a failover or a move, by phase, as its new machine measured it.
 
-/** First records version with these reports. */
-export const OUTAGE_VERSION = 11;
-
 /** In the order in which they occur. Each moment of an outage belongs to exactly one. */
 export const OUTAGE_PHASES = [
   'detection',

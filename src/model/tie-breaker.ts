@@ -3,7 +3,6 @@ import { Closed } from './closed.ts';
 
 // The tie-breaker of two machines: what is asked of its store, and what is reported. See core/tie-breaker/README.md.
 
-export const TIE_BREAKER_VERSION = 12;
 export const TIE_BREAKER_ERROR_LENGTH = 300;
 export const STORE_TIMEOUT_MS = 8000;
 export const SET_TIE_BREAKER = 'task-org cluster tie-breaker set';

@@ -11,7 +11,7 @@ interface FlushRequest {
 
 /**
  * Waits until the synchronized folders of a stack, or of a task's stack, agree with their volumes. Throws if one cannot.
- * Does nothing with a remote peer, or one of an earlier release.
+ * Does nothing with a remote peer, or one of 0.8.0, which lacks the route.
  */
 export async function flushFolders(client: ApiClient, request: FlushRequest): Promise<void> {
   if (client.isLocal) await client.json('POST', '/v1/live-folders/flush', request).catch(ignoreNotFound);

@@ -18,7 +18,7 @@ export async function warnAndAsk(
 
 /**
  * The history that would end with a task document, or with a change of the policy of `task`. Undefined if the peer cannot say, as
- * for an earlier release or a limited token. The change itself reports any mistake.
+ * for a limited token. The change itself reports any mistake.
  */
 export async function fetchHistoryLoss(client: ApiClient, body: unknown, task?: string): Promise<string[] | undefined> {
   try {

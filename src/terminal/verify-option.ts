@@ -25,7 +25,7 @@ export async function verifyPresent(client: ApiClient, sets: readonly { readonly
           'refused',
           `nothing was changed: --verify cannot read ${set}: ${toTaskOrgError(cause).message}`,
           {
-            hint: 'leave it out, or upgrade this peer if it runs an older release',
+            hint: 'leave it out',
           },
         );
       });

@@ -21,13 +21,12 @@ it('the frozen command line was never edited', () => {
 });
 
 describe('comparing two command lines', () => {
-  const flag: Entry = { help: 'how', arity: 'one', default: 'a', aliases: ['-m'], choices: ['a', 'b'], refuses: ['0'] };
+  const flag: Entry = { arity: 'one', default: 'a', aliases: ['-m'], choices: ['a', 'b'], refuses: ['0'] };
   const released: CommandLine = { ls: { '--mode': flag, '--dry-run': {} } };
   const withFlag = (change: Entry): CommandLine => ({ ls: { ...released.ls, '--mode': { ...flag, ...change } } });
   const compare = (current: CommandLine, changelog = '') => breakingChanges(released, current, changelog);
 
   it.each<[string, CommandLine]>([
-    ['other words in the help', withFlag({ help: 'in which way' })],
     ['a command', { ...released, rm: { '#1': { required: true } } }],
     [
       'a flag that excludes an old one',

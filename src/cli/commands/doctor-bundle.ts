@@ -28,9 +28,7 @@ async function collect(client: ApiClient) {
     try {
       return await client.get<T>(`/v1/${path}`, signal);
     } catch (cause) {
-      const { kind, message } = toTaskOrgError(cause);
-      const reason = kind === 'unknown_method' ? 'its release is too old to supply diagnostics' : message;
-      missing.push({ name, reason: signal.aborted ? 'no answer in time' : reason });
+      missing.push({ name, reason: signal.aborted ? 'no answer in time' : toTaskOrgError(cause).message });
       return undefined;
     }
   }

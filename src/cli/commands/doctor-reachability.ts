@@ -24,7 +24,7 @@ function judgeDialling({ tests, dialledBy, outbound }: Reachability): Finding {
   if (tests.length === 0)
     return note(
       `not tested: no directly connected member answered${diallers.length > 0 ? `; ${list(diallers)} dialled this machine earlier` : ''}`,
-      'try again in a few seconds; members of earlier releases cannot run the test',
+      'try again in a few seconds',
     );
   const at = reached.length > 0 ? ` at ${list(reached.map(({ address }) => formatAddress(address)))}` : '';
   const can = diallers.length > 0 ? [`${list(diallers)} can dial this machine${at}`] : [];

@@ -61,7 +61,6 @@ const judgeFault = (fault: FaultView): Finding =>
     ? { check: 'fault', status: 'note', detail: describeFault(fault) }
     : (fault.affects.length > 0 ? error : warning)('fault', fault.cause, fault.remedy);
 
-/** A peer of an earlier release lacks the route. */
 const checkReachability = (client: ApiClient): Promise<Finding[]> =>
   client
     .get<Reachability>('/v1/network/reachability')
@@ -83,7 +82,7 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
         : (quorum.ok ? warning : error)(
             'ports',
             `cannot reach ${away.join(', ')}`,
-            "start those peers, and open 7420/tcp and the service network's UDP port (7500) on those that others dial; 7421/tcp is optional, but members of earlier releases need 7421-7424/tcp",
+            "start those peers, and open 7420/tcp and the service network's UDP port (7500) on those that others dial; 7421/tcp is optional",
           ),
       ...(await checkReachability(client)),
       ...faults.map(judgeFault),

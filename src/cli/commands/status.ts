@@ -118,12 +118,11 @@ function capacityLines({ capacity, tasks, queued }: Status): string[] {
   ];
 }
 
-/** A peer of an earlier release names only updates and reboots. */
-function operationLines({ operations, updates = [], reboot }: Status): string[] {
+function operationLines({ operations = [] }: Status): string[] {
   const titleOf = (kind: string): string => `${kind.charAt(0).toUpperCase()}${kind.slice(1)}`.padEnd(10);
-  const lines = operations?.map(
+  const lines = operations.map(
     ({ kind, what, phase }) => `${titleOf(kind)}${what.replace(`${kind} of `, '')}: ${phase}`,
-  ) ?? [...updates.map((text) => `Update    ${text}`), ...(reboot === undefined ? [] : [`Reboot    ${reboot}`])];
+  );
   const shown = shortLines(lines, MAX_OPERATIONS, ': task-org operation ls');
   return shown.map((line, i) => (i < MAX_OPERATIONS ? line : titleOf('') + line));
 }
@@ -257,7 +256,7 @@ ${examples('task-org status', 'task-org status --format json')}`,
     if (format === 'json') return print(JSON.stringify(status));
     printStatus(status, cluster);
     if (status.problems.length >= MAX_PROBLEMS || tasks.items.some(({ name }) => name === ADDRESS_TASK)) return;
-    // Only advice: an earlier release lacks the route, and a limited token may not read it.
+    // Only advice: a limited token may not read it.
     if ((await readClusterAddress(client).catch(() => undefined))?.isRecommended) print(ADDRESS_OFFER);
   });
 }

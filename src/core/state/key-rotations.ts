@@ -6,7 +6,6 @@ import type { ClusterState } from './types.ts';
 // The data keys after the first, which is in each data directory. Whatever a key encrypts is recorded later in the log than that key,
 // so a peer that knows of a backup or a secret can also open it. A removed peer no longer receives the log.
 
-export const KEY_ROTATION_VERSION = 11;
 export const ROTATE_KEYS = 'keys.rotate';
 export const ROTATE_DATA_KEY = 'keys.rotate-data';
 

@@ -13,7 +13,6 @@ import { FailureLog, Notes, TrialOutcome } from './trial.tsx';
 
 const TRY = 'First run the new version on a test stack (--try)';
 
-/** A cluster that is not fully upgraded refuses these fields, so they are sent only when set. */
 function precautionsOf(form: FormData) {
   const age = textOf(form, 'minAge');
   const minAgeMs = parseDurationMs(age);

@@ -15,7 +15,7 @@ import { DownloadFile, dataChanges, describeFile, isPicture, RestoreFiles } from
 import { FileRow, type Row, SelectAll } from '../components/file-rows.tsx';
 import { Empty, Loaded, Notice } from '../components/layout.tsx';
 import { backupTime } from '../format.ts';
-import { ApiError, call, v1 } from '../state/api.ts';
+import { call, v1 } from '../state/api.ts';
 import { useListPosition } from '../state/list-position.ts';
 import { type Query, useQuery } from '../state/query.ts';
 import { href, route, useParam } from '../state/router.ts';
@@ -57,17 +57,13 @@ export function openedFrom({ path, backup }: Place): List {
   return { path: '', backup: '', view: '', q: '', sort: '', after: '', ...stated };
 }
 
-/** After a failover an older peer may answer, which refuses `match`. */
-const read = <T,>(path: string, signal: AbortSignal): Promise<T> =>
-  call<T>('GET', path, undefined, signal).catch((error: unknown) => {
-    if (!(error instanceof ApiError && error.view.code === 'invalid_input' && path.includes('&match='))) throw error;
-    return read<T>(path.replace('&match=', '&search='), signal);
-  });
-
 /** A snapshot never changes, so it is read again only after this page has changed the data. */
 export function useFiles<T>(set: string, what: string, query: Record<string, string>): Query<T> {
   const changes = useStore(dataChanges);
-  const load = useMemo(() => (path: string, signal: AbortSignal) => read<T>(`${path}#${changes}`, signal), [changes]);
+  const load = useMemo(
+    () => (path: string, signal: AbortSignal) => call<T>('GET', `${path}#${changes}`, undefined, signal),
+    [changes],
+  );
   return useQuery(v1`/volumes/${set}/${what}` + given(query), { everyMs: Number.POSITIVE_INFINITY, load });
 }
 

@@ -372,19 +372,13 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
       await press('Select none');
     });
 
-    it('searches by a pattern and without accents, and by plain text on an older peer', async () => {
+    it('searches by a pattern and without accents', async () => {
       await open('long', `backup=${backup}`);
       const search = page.getByLabel('Search names');
       await search.fill('*.heic');
       await expect.poll(names, WAIT).toEqual(['Été/Crème.HEIC']);
       await search.fill('ete');
       await expect.poll(names, WAIT).toEqual(['Été/']);
-      await page.route(/&match=/, (route) =>
-        route.continue({ url: route.request().url().replace('&match=', '&unknown=') }),
-      );
-      await search.fill('crème');
-      await expect.poll(names, WAIT).toEqual(['Été/Crème.HEIC']);
-      await page.unrouteAll();
       const found = async (flag: string) =>
         (await cluster.cli(2, ['volume', 'files', 'album', '--backup', backup, flag, 'creme*'])).stdout;
       expect([await found('--match'), await found('--search')]).toEqual([expect.stringContaining('Crème.HEIC'), '']);

@@ -41,8 +41,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
       );
     printVersion(c);
     if (c.defaultReplication) print(`default   replication ${c.defaultReplication}`);
-    // A peer of the first release has neither a version nor this route.
-    if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
+    printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
     if (c.side && !c.quorum.ok)
       print(
         `side      no master with a majority for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${
@@ -85,12 +84,9 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
   });
 }
 
-/** A peer of the first release reports neither field. */
-function printVersion({ version, rejected = [] }: Partial<ClusterView>): void {
-  if (version !== undefined) {
-    const waiting = `; rises to ${version.supported} once these are upgraded and online: ${version.waitingFor.join(', ')}`;
-    print(`version   ${version.current}${version.waitingFor.length > 0 ? waiting : ''}`);
-  }
+function printVersion({ version, rejected }: ClusterView): void {
+  const waiting = `; rises to ${version.supported} once these are upgraded and online: ${version.waitingFor.join(', ')}`;
+  print(`version   ${version.current}${version.waitingFor.length > 0 ? waiting : ''}`);
   for (const one of rejected) print(`rejected  ${one.peer} at ${one.address}: ${one.reason}`);
 }
 

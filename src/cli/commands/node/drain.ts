@@ -97,8 +97,8 @@ async function hasData(client: ApiClient, { id, data, slots, imageVolumes = [] }
 /** Before the machine counts as drained: a task whose data cannot go along can then go on there. */
 export async function moveData(client: ApiClient, node: string, timeout: number): Promise<void> {
   const { id, name } = await client.get<NodeView>(pathOf(node));
-  // A peer of an earlier release has no such route.
-  await client.get(`${pathOf(node)}/drain`).catch(ignoreNotFound);
+  // Throws if an operation conflicts with a drain.
+  await client.get(`${pathOf(node)}/drain`);
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks');
   const replicas: RunningReplica[] = [];
   for (const replica of runningReplicas(items))

@@ -1,6 +1,5 @@
 import { addAbortSignal, type Readable } from 'node:stream';
 import { type Command, Option } from 'commander';
-import { hasCode } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '#services/remote/stream-frames.ts';
 import { clientAction, examples, whole } from '#terminal/command.ts';
@@ -51,14 +50,8 @@ export function logsCommand(program: Command): void {
     if (options.timestamps || hasWindow(options)) query.set('timestamps', 'true');
     if (options.tail !== undefined) query.set('tail', String(options.tail));
     if (options.previous) query.set('previous', 'true');
-    const path = `/v1/tasks/${encodeURIComponent(task)}/logs?${query}`;
-    const response = await client
-      .stream('GET', options.current ? path : `${path}&history=true`)
-      .catch((error: unknown) => {
-        // A peer of an earlier release does not know `history`.
-        if (!hasCode(error, 'invalid_input')) throw error;
-        return client.stream('GET', path);
-      });
+    if (!options.current) query.set('history', 'true');
+    const response = await client.stream('GET', `/v1/tasks/${encodeURIComponent(task)}/logs?${query}`);
     const over = new AbortController();
     if (follows && options.until)
       setInterval(() => hasPassed((options.until ?? 0) + LATE_LINE_MS) && over.abort(), 250).unref();

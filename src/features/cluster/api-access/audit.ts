@@ -1,14 +1,13 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyReply, FastifyRequest } from 'fastify';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { setNewest } from '#model/set-newest.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { clientAddress } from './client-address.ts';
 import { appendAudit } from './core.ts';
 import type { Principal } from './credentials.ts';
-import { ACCESS_LIMITS, type AuditEntry, LOCAL_AUDIT_SINCE, SOCKET_ADDRESS } from './model.ts';
+import { ACCESS_LIMITS, type AuditEntry, SOCKET_ADDRESS } from './model.ts';
 
 const RETRY_MS = 2000;
 
@@ -64,8 +63,6 @@ export class AuditLog {
     const address = isLocal ? SOCKET_ADDRESS : clientAddress(request);
     const start = { at: clock.wall(), user, role, address, method, path: url.slice(0, 256) };
     log.info(start, 'API change requested');
-    // Earlier releases would let these entries push out those of the network.
-    if (isLocal && !clusterSupports(driver.peer.state(), LOCAL_AUDIT_SINCE)) return;
     reply.raw.once('close', () => {
       const subject = subjectOf(request);
       if (subject === undefined) return;
@@ -98,8 +95,8 @@ export class AuditLog {
       const entries = this.#queue.slice(0, ACCESS_LIMITS.auditBatch);
       const command = appendAudit.create({ by: driver.peer.self, at: clock.wall() }, { entries });
       // A proposal is rejected when the peer stops, as it does right after `node leave`.
-      const done = clusterSupports(driver.peer.state(), 8) && (await driver.propose(command).catch(() => undefined));
-      if (done !== false && done?.ok) this.#queue.splice(0, entries.length);
+      const done = await driver.propose(command).catch(() => undefined);
+      if (done?.ok) this.#queue.splice(0, entries.length);
       else await delay(RETRY_MS, undefined, { ref: false });
     }
   }

@@ -7,7 +7,7 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { monoMs } from '#model/ids.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
 import {
@@ -67,7 +67,7 @@ export const createToken = defineCommand({
     }
     const hasExpired = (other: TokenRecord): boolean => isExpired(other, change.at);
     // The proposer's clock may be wrong, so the controller deletes what has expired. This only bounds how many wait for it.
-    const dropped = clusterSupports(change.state, EXPIRY_VERSION)
+    const dropped = logHasReached(change.state, EXPIRY_VERSION)
       ? related.filter(hasExpired).sort(latestExpiryFirst).slice(ACCESS_LIMITS.tokens)
       : all.filter(hasExpired);
     for (const { id } of dropped) apiTokens.delete(change, id);
@@ -95,7 +95,7 @@ const deleteExpired = defineCommand({
 
 const expiry: LeaderController = {
   name: 'credential-expiry',
-  isActive: (state) => clusterSupports(state, EXPIRY_VERSION) && apiTokens.all(state).size + state.invitations.size > 0,
+  isActive: (state) => apiTokens.all(state).size + state.invitations.size > 0,
   create: () => {
     const believedAgeMs = watchClocks('any');
     let wakeAt = monoMs(0);

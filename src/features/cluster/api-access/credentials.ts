@@ -1,7 +1,6 @@
 import { hash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Static, Type } from 'typebox';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { setNewest } from '#model/set-newest.ts';
 import { expectOk } from '#services/api/context.ts';
@@ -17,7 +16,6 @@ import {
   type TokenRole,
   USER_LIMITS,
   type UserRecord,
-  USERS_SINCE,
   userName,
 } from './model.ts';
 import { Passwords } from './passwords.ts';
@@ -168,7 +166,7 @@ export class Credentials {
         expiresAt: Math.min(clock.wall() + lifetimeMs, expiresAt ?? Number.POSITIVE_INFINITY),
         ...(parent !== undefined && { parent }),
         ...(userStamp && { userStamp }),
-        ...(device && clusterSupports(driver.peer.state(), USERS_SINCE) && { device }),
+        ...(device && { device }),
       });
     if (quorumOf(driver.peer).ok) {
       const { record, token } = generate();

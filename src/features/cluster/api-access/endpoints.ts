@@ -1,7 +1,6 @@
 import { networkInterfaces } from 'node:os';
 import { Type } from 'typebox';
 import { isLoopbackUrl } from '#client/api-client.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker } from '#model/record-schemas.ts';
 import { nodeName } from '#services/api/views.ts';
@@ -27,6 +26,6 @@ export async function listEndpoints(
     const isLocal = host.startsWith('127.') || localIps.includes(host);
     return views(id, urls?.filter((url) => isLocal || !isLoopbackUrl(url)) ?? []);
   };
-  const others = clusterSupports(peer.state(), 8) ? transport.connected().slice(0, MAX_PEERS) : [];
+  const others = transport.connected().slice(0, MAX_PEERS);
   return [views(peer.self, own), ...(await Promise.all(others.map((id) => ask(id).catch(() => []))))].flat();
 }

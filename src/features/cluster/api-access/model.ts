@@ -33,8 +33,6 @@ export const ACCESS_LIMITS = {
   auditBatch: 32,
 } as const;
 
-/** The records version of users, devices, QR codes and the published page. */
-export const USERS_SINCE = 12;
 export const USER_LIMITS = {
   users: 64,
   minPassword: 10,
@@ -49,7 +47,6 @@ export const USER_LIMITS = {
   codeGuesses: 20,
   codeGuessWindowMs: 86_400_000,
 } as const;
-export const SECOND_FACTOR_SINCE = 13;
 
 /** Not the default port of `api.listen`, which may have other addresses and the owner's certificate. */
 export const PAGE_PORT = 7444;
@@ -63,7 +60,6 @@ export const pageUrls = ({ domain, address }: PageHosts): string[] =>
 export const LOCAL_USER = '(local)';
 /** The address of its requests in the audit log. */
 export const SOCKET_ADDRESS = 'unix';
-export const LOCAL_AUDIT_SINCE = 11;
 export const NAME_FORMAT = /^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$/;
 export const Name = Type.String({
   pattern: NAME_FORMAT.source,
@@ -72,7 +68,6 @@ export const Name = Type.String({
 });
 const text = (maxLength: number) => Type.String({ maxLength });
 
-export const LIMITED_TOKENS_SINCE = 10;
 /** Short enough to stay whole in the names of a project's tasks and volumes. */
 export const Stacks = Type.Array(Type.String({ pattern: '^[a-z0-9][a-z0-9_-]{0,39}$' }), {
   minItems: 1,

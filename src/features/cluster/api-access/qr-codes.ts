@@ -2,7 +2,7 @@ import { Type } from 'typebox';
 import { isLoopbackUrl } from '#client/api-client.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { checker } from '#model/record-schemas.ts';
-import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { ApiContext } from '#services/api/context.ts';
 import { fields, type Routes, route } from '#services/api/openapi.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -10,7 +10,7 @@ import { originOf } from './client-address.ts';
 import { type Credentials, Principal, unauthorized } from './credentials.ts';
 import { principalOf } from './guard.ts';
 import type { Listeners } from './listeners.ts';
-import { includesRole, Role, SignInLink, TypedName, USER_LIMITS, USERS_SINCE } from './model.ts';
+import { includesRole, Role, SignInLink, TypedName, USER_LIMITS } from './model.ts';
 
 // A QR code holds a sign-in link that any peer accepts: SECRET.ISSUER, with the end of the issuing peer's id.
 // Only that peer knows the secret, which makes it single-use without a quorum.
@@ -42,7 +42,6 @@ export async function redeem(
 export function qrCodeRoute(app: Routes, api: ApiContext, credentials: Credentials, listeners: Listeners): void {
   const summary = 'Create a single-use link for a phone, as yourself or as the named user';
   app.post('/sign-in-codes', route('viewer', summary, SignInLink, { body: NewCode }), async (request) => {
-    expectVersion(api, USERS_SINCE, 'a QR code');
     const { name, stay = false } = request.body;
     let principal = principalOf(request);
     if (name !== undefined) {

@@ -22,7 +22,6 @@ import {
   Identity,
   IssuedToken,
   includesRole,
-  LIMITED_TOKENS_SINCE,
   Name,
   Password,
   PURPOSES_SINCE,
@@ -79,7 +78,6 @@ export function tokenRoutes(app: Routes, api: ApiContext, credentials: Credentia
     const { name, role, expiresMs, stacks } = request.body;
     if (stacks && role !== 'viewer' && role !== 'operator')
       throw new TaskOrgError('invalid_input', 'role: a token that is limited to stacks is a viewer or an operator');
-    if (stacks) expectVersion(api, LIMITED_TOKENS_SINCE, 'a token that is limited to stacks');
     if (!includesRole(role, 'viewer')) expectVersion(api, PURPOSES_SINCE, `a token of the role ${role}`);
     const expiresAt = expiresMs === undefined ? null : api.clock.wall() + expiresMs;
     return credentials.issue({ name, role, expiresAt, ...(stacks && { stacks }) }, principalOf(request).name);

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import type { FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '#model/errors.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { fields, type Routes, route } from '#services/api/openapi.ts';
 import { secondFactors, setSecondFactor } from './core.ts';
 import type { Credentials } from './credentials.ts';
@@ -12,7 +12,6 @@ import {
   Code,
   NewSecret,
   Password,
-  SECOND_FACTOR_SINCE,
   type SecondFactor,
   SecondFactorView,
   TypedName,
@@ -32,10 +31,8 @@ export function secondFactorRoutes(app: Routes, api: ApiContext, credentials: Cr
     await commitAndApply(api, `user ${name}`, setSecondFactor.create(metaOf(api), body));
     return { changed: true };
   }
-  async function confirmed(request: FastifyRequest, password: unknown) {
-    expectVersion(api, SECOND_FACTOR_SINCE, 'a second factor');
-    return await credentials.confirmPassword(principalOf(request), password);
-  }
+  const confirmed = (request: FastifyRequest, password: unknown) =>
+    credentials.confirmPassword(principalOf(request), password);
 
   app.get(PATH, route('viewer', 'Whether you have a second factor', SecondFactorView), (request) => {
     const { name, userStamp } = principalOf(request);

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import type { FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '#model/errors.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { fields, type Routes, route } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
 import { putUser, removeUser, secondFactors, users } from './core.ts';
@@ -16,7 +16,6 @@ import {
   Role,
   TypedName,
   type UserRecord,
-  USERS_SINCE,
   UserView,
   userName,
 } from './model.ts';
@@ -42,7 +41,6 @@ export function userRoutes(app: Routes, api: ApiContext, credentials: Credential
     })).sort((a, b) => (a.name < b.name ? -1 : 1)),
   }));
   app.post('/users', route('admin', 'Add a user', Changed, { body: NewUser }), async ({ body }) => {
-    expectVersion(api, USERS_SINCE, 'a user');
     if (!NAME_FORMAT.test(userName(body.name)))
       throw new TaskOrgError(
         'invalid_input',

@@ -2,7 +2,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { CapacityView } from './model.ts';
 
-/** Undefined if the peer is of an earlier release, or the token may not read it. */
+/** Undefined if the peer cannot answer, or the token may not read it. */
 export const readCapacity = (client: ApiClient): Promise<CapacityView | undefined> =>
   client.get<CapacityView>('/v1/cluster/capacity').catch(() => undefined);
 

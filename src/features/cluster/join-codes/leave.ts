@@ -3,7 +3,6 @@ import { dataLocation } from '#core/state/data-location.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
 import { keyHolders } from '#core/state/witness.ts';
 import { retry } from '#driver/retry.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isInTestStack } from '#model/test-stacks.ts';
@@ -24,8 +23,6 @@ const refused = (reason: string, hint: string): TaskOrgError =>
 export function checkLeave({ driver: { peer } }: FeatureContext): NodeId {
   const state = peer.state();
   if (state.peers.size === 1) throw refused('it is the only member', 'stop it with task-org-peer --shutdown');
-  if (!clusterSupports(state, 8))
-    throw refused('some members are not upgraded', 'drain and stop it, then run task-org node rm on another machine');
   if (keyHolders(state).join() === peer.self)
     throw refused('the others are witnesses, which have no data key', 'let them leave first, or join another machine');
   const other = [...state.peers.keys()].find((id) => id !== peer.self && peer.members().get(id)?.status === 'alive');

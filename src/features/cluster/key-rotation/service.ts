@@ -1,11 +1,5 @@
 import { Type } from 'typebox';
-import {
-  KEY_ROTATION_VERSION,
-  keyContext,
-  keyRotations,
-  rotationMark,
-  rotationsOf,
-} from '#core/state/key-rotations.ts';
+import { keyContext, keyRotations, rotationMark, rotationsOf } from '#core/state/key-rotations.ts';
 import { tieBreakers } from '#core/state/tie-breaker.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { keyHolders } from '#core/state/witness.ts';
@@ -74,12 +68,6 @@ async function view(api: ApiContext): Promise<RotationView> {
 
 async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationView> {
   expectOk(await api.driver.readCurrent(), WHAT);
-  expectVersion(
-    api,
-    KEY_ROTATION_VERSION,
-    'rotating the keys',
-    'finish the upgrade; task-org node ls shows the releases',
-  );
   const state = api.driver.peer.state();
   const key = api.random.bytes(32);
   const number = keyRotations.all(state).size + 1;

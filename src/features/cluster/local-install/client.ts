@@ -202,7 +202,7 @@ export async function startService(service: InstalledService, token?: string): P
   }
 }
 
-/** The release of the peer that answers. Earlier releases name only their version. */
+/** The release of the peer that answers, or else its version: the peer that an installation replaces may be of any release. */
 export async function runningRelease(dataDir: string): Promise<string | undefined> {
   const answer = await versionOf(dataDir, AbortSignal.timeout(LAUNCH_TIMEOUT_MS));
   return answer?.release ?? answer?.version;

@@ -5,7 +5,7 @@ import { isRoot, serviceConfigFile } from '#client/local-peer.ts';
 import { NEEDRESTART_FILE, NEEDRESTART_RULE } from './unit.ts';
 
 // The service's configuration file. The peer creates it, so that it also appears after any kind of upgrade. The service's
-// command does not name it, so an earlier release can still run that command.
+// command does not name it, so the release that an upgrade goes back to can run that command too.
 
 const TEMPLATE = `# Settings of this machine's peer. "task-org config show" lists them all. The service's flags override this file.
 # These two apply at once. Others need a restart of the service.

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import type { NodeId } from '#model/ids.ts';
-import { type ApiContext, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, metaOf } from '#services/api/context.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
 import { commit } from '#services/commit.ts';
 import { firstFiring } from '#features/compute/jobs/core.ts';
@@ -14,7 +14,7 @@ import {
   setSchedule,
   startReboot,
 } from './core/records.ts';
-import { POWER_VERSION, RebootPlan, RebootSchedule, RebootView, ShutdownPlan, ShutdownView } from './model.ts';
+import { RebootPlan, RebootSchedule, RebootView, ShutdownPlan, ShutdownView } from './model.ts';
 
 export function powerRoutes(
   app: Routes,
@@ -35,7 +35,6 @@ export function powerRoutes(
   }
 
   async function change(what: string, command: Parameters<typeof commit>[2]): Promise<RebootView> {
-    expectVersion(api, POWER_VERSION, what);
     await commit(driver, what, command);
     return view();
   }
@@ -71,10 +70,7 @@ export function powerRoutes(
   app.post(
     '/cluster/shutdown',
     route('admin', 'Stop and back up all tasks, and switch every machine off', ShutdownView, { body: ShutdownPlan }),
-    ({ body }) => {
-      expectVersion(api, POWER_VERSION, 'a shutdown of the cluster', 'run poweroff on all machines at the same time');
-      return shutDown(body.timeoutMs);
-    },
+    ({ body }) => shutDown(body.timeoutMs),
   );
 
   app.delete(

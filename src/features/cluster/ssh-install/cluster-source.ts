@@ -26,7 +26,7 @@ export function sshSource(member: RemoteCli, all: ReadonlyMap<string, RemoteCli>
         found.push(...JSON.parse(await member.query('inspect', ...ids.slice(i, i + INSPECTED_AT_ONCE))));
       return found;
     },
-    // A release before git has no such command.
+    // The installation that is replaced may be of any release, also of one without this command.
     gitStacks: () => list<{ stack: string }>('git', 'ls').catch(() => []),
     firewalls: async () =>
       new Map(await Promise.all([...all].map(async ([id, one]) => [id, await one.savedFirewall()] as const))),

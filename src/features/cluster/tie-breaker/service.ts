@@ -8,8 +8,8 @@ import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed, checker, Null, Str } from '#model/record-schemas.ts';
 import { locationUrl, type StoreConnection, type StoreLocation } from '#model/store-location.ts';
-import { LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '#model/tie-breaker.ts';
-import { type ApiContext, commitAndApply, expectOk, metaOf, expectVersion } from '#services/api/context.ts';
+import { LOCATIONS_HINT, TieBreakerView } from '#model/tie-breaker.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { fields, route } from '#services/api/openapi.ts';
 import { quorumOf } from '#services/api/quorum.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -153,7 +153,6 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
       throw new TaskOrgError('refused', 'a tie-breaker is tested by two machines, and only this one is up', {
         hint: `start the other machine, or join one with task-org token${present ? `; to change only the credentials, give the location ${present.url}` : ''}`,
       });
-    expectVersion(api, TIE_BREAKER_VERSION, 'a tie-breaker', 'finish the upgrade; task-org node ls shows the releases');
     if (isTesting) throw new TaskOrgError('busy', 'another tie-breaker is being tested', { retryable: true });
     const random = (bytes: number): string => Buffer.from(ctx.random.bytes(bytes)).toString('hex');
     const store = {

@@ -67,7 +67,7 @@ export const Handler = Closed({
   name: HandlerName,
   /** Empty: it receives the chain's input. */
   after: Type.Array(HandlerName, { maxItems: CHAIN_LIMITS.handlers }),
-  /** It produces the packets, and is the only handler without `after`. From records version 12. */
+  /** It produces the packets, and is the only handler without `after`. */
   isSource: Type.Optional(Type.Literal(true)),
   variants: Type.Array(Variant, { minItems: 1, maxItems: CHAIN_LIMITS.variants }),
   maxReplicas: Whole(1, CHAIN_LIMITS.replicas),
@@ -101,9 +101,9 @@ export const ChainSpec = Closed({
   replanAfterMs: Whole(1, CHAIN_LIMITS.timeoutMs),
   port: Type.Optional(Whole(1, 65535)),
   source: Type.Optional(Str(128)),
-  /** Each with its default, or null if it is required. From records version 12. */
+  /** Each with its default, or null if it is required. */
   parameters: Type.Optional(Type.Record(Str(64), Null(Str(4096)))),
-  /** It has several last handlers. Peers before records version 12 would return one's output, so they must refuse it. */
+  /** It has several last handlers. */
   joinsResults: Type.Optional(Type.Literal(true)),
   /** Each comes after its inputs. */
   handlers: Type.Array(Handler, { minItems: 1, maxItems: CHAIN_LIMITS.handlers }),
@@ -181,16 +181,13 @@ export const Stage = Closed({
   concurrency: Variant.properties.concurrency,
   /** All its replicas have been ready at least once. */
   started: Type.Boolean(),
-  /** Of a source: why it gives no packets, or why they do not complete. From records version 12. */
+  /** Of a source: why it gives no packets, or why they do not complete. */
   problem: Type.Optional(Str(1024)),
-  /** Of a source: when the present agent began to read it. From records version 12. */
+  /** Of a source: when the present agent began to read it. */
   reader: Type.Optional(Whole()),
 });
 export type Stage = Static<typeof Stage>;
 const Stages = Type.Array(Stage, { maxItems: CHAIN_LIMITS.handlers });
-
-/** The records version from which sessions and failed packets name the handler at fault in a field. */
-export const TYPED_FAILURES_VERSION = 10;
 
 /** A variant whose replicas did not become ready. */
 export const StartFailure = Closed({ handler: HandlerName, variant: VariantName });
@@ -205,7 +202,7 @@ export const SessionRecord = Closed({
   state: SessionState,
   /** Why it is in that state, or the reason for the latest plan. */
   message: Str(1024),
-  /** Set if that is the reason in `message`. From records version 10; read it with `startFailureOf`. */
+  /** Set if that is the reason in `message`. A stored session may lack it, so read it with `startFailureOf`. */
   startFailure: Type.Optional(StartFailure),
   /** The log index of the last change. A decision about an older version is refused. */
   version: Whole(),
@@ -216,15 +213,15 @@ export const SessionRecord = Closed({
   previous: Stages,
   /** The master's worker thread is to search further than the controller may. */
   needsSearch: Type.Boolean(),
-  /** `message` says why the plan cannot be repaired. From records version 9. */
+  /** `message` says why the plan cannot be repaired. */
   isUnrepaired: Type.Optional(Type.Literal(true)),
   /** Of a profiling session: it keeps its plan, and is deleted at this time at the latest. */
   expiresAt: Type.Optional(WallSchema),
-  /** The values that it was given. From records version 12. */
+  /** The values that it was given. */
   parameters: Type.Optional(SessionValues),
-  /** How often an agent has begun to read its source. From records version 12. */
+  /** How often an agent has begun to read its source. */
   readers: Type.Optional(Whole()),
-  /** It was stopped by the end of its source's stream. From records version 12. */
+  /** It was stopped by the end of its source's stream. */
   hasEnded: Type.Optional(Type.Literal(true)),
 });
 export type SessionRecord = Static<typeof SessionRecord>;

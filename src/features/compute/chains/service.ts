@@ -44,9 +44,9 @@ export function createChainService(ctx: FeatureContext, telemetry: TelemetryServ
     },
     onRequest: (method, payload) =>
       method.startsWith(METHOD_PREFIX) ? load().then((loaded) => loaded.answer(method, payload)) : undefined,
-    onStream: (from, method, payload, stream, signal) =>
+    onStream: (from, method, _payload, stream, signal) =>
       method === METHODS.packets
-        ? load().then(({ dataPlane }) => dataPlane.streams.serve(from, payload, stream, signal))
+        ? load().then(({ dataPlane }) => dataPlane.streams.serve(from, stream, signal))
         : undefined,
     views: {
       // No client sees the errors of a source's packets, so its task reports them.

@@ -1,7 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { ChunkIdSchema, Closed, NodeIdSchema, Null, Str, Whole } from '#model/record-schemas.ts';
 
-export const CODE_SINCE = 8;
 export const MIB = 1024 * 1024;
 
 export const CODE_LIMITS = {

@@ -1,19 +1,12 @@
 import type { FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { type ApiContext, expectOk, proposeCommand } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { includesRole } from '#features/cluster/api-access/model.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
-import {
-  ALLOWED_IMAGES_SINCE,
-  allowedImages,
-  changeAllowedImages,
-  isAllowedImage,
-  MAX_ALLOWED_IMAGES,
-} from './core/allowed-images.ts';
+import { allowedImages, changeAllowedImages, isAllowedImage, MAX_ALLOWED_IMAGES } from './core/allowed-images.ts';
 import { AllowedImages, checkImageName, invalid } from './schemas.ts';
 
 /** `sha256:*` would match every image id. */
@@ -24,9 +17,7 @@ export async function expectAllowedImage({ driver }: ApiContext, request: Fastif
   if (includesRole(principalOf(request).role, 'operator')) return;
   // The list may have been changed through another peer a moment ago.
   expectOk(await driver.readCurrent(), 'run code');
-  const state = driver.peer.state();
-  // Below this version, no operator could add to the list.
-  if (!clusterSupports(state, ALLOWED_IMAGES_SINCE) || isAllowedImage(state, image)) return;
+  if (isAllowedImage(driver.peer.state(), image)) return;
   throw new TaskOrgError('forbidden', `image: ${image} is not allowed for submitters`, {
     hint: `use one that task-org code images lists, or ask an operator to run task-org code allow ${image}`,
   });

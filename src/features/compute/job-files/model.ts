@@ -1,9 +1,6 @@
 import { shortList } from '#model/short-list.ts';
 import type { JobFileList } from './schemas.ts';
 
-/** The records version from which jobs have files. */
-export const FILES_SINCE = 9;
-
 export const INPUT_LIMITS = {
   /** The script, the inputs and standard input of one job. */
   sizeBytes: 10 * 1024 ** 3,

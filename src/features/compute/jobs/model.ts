@@ -75,7 +75,7 @@ export const SHARED_NAME_PATTERN = '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,55}$';
 const JobTask = Closed({
   spec: TaskSpec,
   sidecar: Type.Boolean(),
-  /** Tasks with the same name here use the same volumes, one after another. Since version 9. */
+  /** Tasks with the same name here use the same volumes, one after another. */
   sharedVolumes: Type.Optional(Type.String({ pattern: SHARED_NAME_PATTERN })),
 });
 
@@ -93,7 +93,6 @@ export const JobSpec = Closed({
   dependsOn: Type.Array(Closed({ job: JobName, condition: Type.Enum(['succeeded', 'finished']) }), {
     maxItems: JOB_LIMITS.dependencies,
   }),
-  /** Since version 9. */
   files: Type.Optional(JobFiles),
 });
 export type JobSpec = Static<typeof JobSpec>;
@@ -128,7 +127,7 @@ export const PastAttempt = Closed({
   outcome: Str(32),
   reason: JobReason,
   at: WallSchema,
-  /** The names of the machines that it was placed on. Since version 9. */
+  /** The names of the machines that it was placed on. */
   machines: Type.Optional(Type.Array(Type.String())),
 });
 
@@ -155,7 +154,7 @@ export const JobRecord = Closed({
   runs: Type.Array(TaskRun),
   finishedAt: Null(WallSchema),
   history: Type.Array(PastAttempt),
-  /** The request that last queued it again after it had finished. Since version 9. */
+  /** The request that last queued it again after it had finished. */
   rerunId: Type.Optional(Str(64)),
 });
 export type JobRecord = Static<typeof JobRecord>;
@@ -169,7 +168,7 @@ export const ScheduleRecord = Closed({
   nextAt: Null(Whole()),
   lastJob: Null(JobName),
   note: JobReason,
-  /** Since version 9. It tells whether an off-site snapshot holds the schedule. */
+  /** It tells whether an off-site snapshot holds the schedule. */
   addedAt: Type.Optional(Whole()),
 });
 export type ScheduleRecord = Static<typeof ScheduleRecord>;

@@ -1,5 +1,4 @@
 import { TaskOrgError } from '#model/errors.ts';
-import type { KeptLogs } from '#ports/kept-logs.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import { FRAME } from '#services/remote/stream-frames.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -15,7 +14,6 @@ const PRUNE_EVERY_MS = 60_000;
 
 export function createJobService(ctx: FeatureContext): FeatureService {
   const stopped = new AbortController();
-  let logs: KeptLogs | undefined;
   const limits = new LimitReconciler(ctx);
   const unsubscribe = ctx.notices.subscribe((notice) => {
     const hasNewTasks = notice.type === 'tasks-changed' || (notice.type === 'records-changed' && notice.keys === 'all');
@@ -36,18 +34,15 @@ export function createJobService(ctx: FeatureContext): FeatureService {
       limits.onStart(replica);
       return replica;
     },
-    onStream: (_from, method, payload, stream, signal) => {
+    onStream: (_from, method, payload, stream) => {
       if (method === METHOD_LOGS)
-        return serve(ctx.driver, payload, stream, (request) => localOutput(ctx, logs, request.taskId, request, signal));
+        return serve(ctx.driver, payload, stream, (request) => localOutput(ctx, request.taskId, request));
       if (method !== METHOD_LIMITS) return undefined;
       return serve(ctx.driver, payload, stream, async function* ({ taskId }) {
         const failure = await limits.confirm(taskId);
         if (failure !== '') throw new TaskOrgError('refused', failure);
         yield { kind: FRAME.exit, body: new Uint8Array() };
       });
-    },
-    start: (api) => {
-      ({ logs } = api);
     },
     stop: () => {
       stopped.abort();

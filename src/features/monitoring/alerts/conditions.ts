@@ -161,7 +161,7 @@ export const checkAlerts = ({ stack, problems, last }: StackCheckView, open: rea
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
   problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];
 
-/** Returns one alert for each newer image and digest. Both the records and the alert's type exist only from version 11. */
+/** Returns one alert for each newer image and digest. */
 export const newerImageAlerts = (state: ClusterState, sinceIndex: number): Alert[] =>
   newerImages(state, sinceIndex).map(({ image, digest, tasks }) => {
     const subject = image.slice(-WEBHOOK_LIMITS.subjectLength);

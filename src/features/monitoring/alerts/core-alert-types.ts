@@ -1,6 +1,6 @@
 // The names of alerts. The page bundles this file, so it imports no schema.
 
-/** All that a cluster below records version 9 has. */
+/** A stored webhook with all of these takes every type; see `eventsOf`. */
 export const FIRST_ALERT_TYPES = ['machine.lost', 'task.failing', 'backup.stale', 'branch.created'] as const;
 export const ALERT_TYPES = [
   ...FIRST_ALERT_TYPES,

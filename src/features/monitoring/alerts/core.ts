@@ -4,13 +4,9 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { ApplyHook, ClusterState } from '#core/state/types.ts';
-import { BACKUP_CHECKS_VERSION } from '#model/backup-checks.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { NEEDS_VERSION } from '#model/needs.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { Name } from '#features/cluster/api-access/model.ts';
-import { DOMAINS_VERSION } from '#features/network/https-domains/model.ts';
-import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { ALERT_TYPES, Alert, FIRST_ALERT_TYPES, WEBHOOK_LIMITS, Webhook } from './model.ts';
 
 export const webhooks = defineRecord({ prefix: 'webhook', schema: Webhook });
@@ -47,16 +43,14 @@ export const removeWebhook = defineCommand({
   },
 });
 
-/** Of the cluster's records version, so that peers of different releases keep the same alerts. */
+/** How many types of alert existed at this point of the log, so that a replay keeps the same alerts. */
 function countTypes(state: ClusterState): number {
-  if (clusterSupports(state, REWRITES_VERSION)) return ALERT_TYPES.length;
-  if (clusterSupports(state, 13)) return ALERT_TYPES.indexOf('backup.rewritten');
-  if (clusterSupports(state, NEEDS_VERSION)) return ALERT_TYPES.indexOf('git.held');
-  if (clusterSupports(state, 11)) return ALERT_TYPES.indexOf('capacity.short');
-  if (clusterSupports(state, DOMAINS_VERSION)) return ALERT_TYPES.indexOf('reboot.stopped');
-  return clusterSupports(state, BACKUP_CHECKS_VERSION)
-    ? ALERT_TYPES.indexOf('certificate.expiring')
-    : FIRST_ALERT_TYPES.length;
+  if (logHasReached(state, 14)) return ALERT_TYPES.length;
+  if (logHasReached(state, 13)) return ALERT_TYPES.indexOf('backup.rewritten');
+  if (logHasReached(state, 12)) return ALERT_TYPES.indexOf('git.held');
+  if (logHasReached(state, 11)) return ALERT_TYPES.indexOf('capacity.short');
+  if (logHasReached(state, 10)) return ALERT_TYPES.indexOf('reboot.stopped');
+  return logHasReached(state, 9) ? ALERT_TYPES.indexOf('certificate.expiring') : FIRST_ALERT_TYPES.length;
 }
 
 export const recordDelivery = defineCommand({

@@ -1,6 +1,4 @@
 import { X509Certificate } from 'node:crypto';
-import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports, clusterVersion } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { bareAddress } from '#model/typed-values.ts';
 import { FIRST_ALERT_TYPES, type NewWebhook, type WebhookView } from './model.ts';
@@ -58,8 +56,8 @@ export const normalizeReceiver = (hook: NewWebhook): NewWebhook => ({
   ...(hook.password && hook.format === 'telegram' && { password: hook.password.trim() }),
 });
 
-/** Returns the fields that are stored in the clear. Throws invalid_input, or refused if a peer could not send to it. */
-export function checkReceiver(hook: NewWebhook, state: ClusterState): Omit<WebhookView, 'name'> {
+/** Returns the fields that are stored in the clear. Throws invalid_input. */
+export function checkReceiver(hook: NewWebhook): Omit<WebhookView, 'name'> {
   const url = URL.parse(hook.url);
   check(url && /^(http|smtp)s?:$/.test(url.protocol), 'url: expected an http://, https://, smtp:// or smtps:// URL');
   const isMail = url.protocol.startsWith('smtp');
@@ -80,12 +78,6 @@ export function checkReceiver(hook: NewWebhook, state: ClusterState): Omit<Webho
     'url: expected the URL of a topic, such as https://ntfy.sh/TOPIC',
   );
   check(ca === undefined || isCertificate(ca), 'ca: expected a certificate in PEM');
-  // The general version check of proposals cannot see the CA, which is encrypted.
-  if ((hasRecipient || isPing || ca) && !clusterSupports(state, 11))
-    throw new TaskOrgError(
-      'refused',
-      `e-mail, Telegram, pings and --ca-file are not supported at cluster version ${clusterVersion(state)}; upgrade every machine first (task-org cluster status lists them)`,
-    );
   const { events = isPing ? [] : [...FIRST_ALERT_TYPES] } = hook;
   return { events, origin: `${url.protocol}//${url.host}`, ...(format && { format }), ...(to && { to }) };
 }

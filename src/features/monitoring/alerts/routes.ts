@@ -31,7 +31,7 @@ export function webhookRoutes(app: Routes, api: ApiContext): void {
     const { name } = body;
     const hook = {
       name,
-      ...checkReceiver(body, driver.peer.state()),
+      ...checkReceiver(body),
       sealed: sealTarget(api, body),
       sinceIndex: driver.peer.state().applied,
     };

@@ -1,8 +1,5 @@
 import { isWitness, keyHolders } from '#core/state/witness.ts';
-import { BACKUP_CHECKS_VERSION } from '#model/backup-checks.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
-import { NEEDS_VERSION } from '#model/needs.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { quorumOf } from '#services/api/quorum.ts';
 import { isThere, type LastLooks } from '#services/api/task-data.ts';
@@ -36,7 +33,6 @@ import { webhookRoutes } from './routes.ts';
 import { openTarget } from './sealed-target.ts';
 import { serverOfUrl } from '#model/dependencies.ts';
 import { gitAlerts, isBeingUpdated, updateAlerts } from './update-alerts.ts';
-import { FAULTS_VERSION } from '#model/machine-faults.ts';
 import { isInTestStack } from '#model/test-stacks.ts';
 
 const CHECK_MS = 2000;
@@ -72,7 +68,7 @@ export function createAlertService(ctx: FeatureContext, capacity: () => Promise<
   async function conditions(api: ApiContext): Promise<Alert[]> {
     if (checks++ % BACKUPS_EVERY_CHECKS === 0) {
       lastBackups = await api.data.looks();
-      if (clusterSupports(peer.state(), NEEDS_VERSION)) ({ shortfalls } = await capacity());
+      ({ shortfalls } = await capacity());
     }
     const view = look(peer, new Map(), lastBackups, await api.views.ask());
     const { peers, dataSets } = peer.state();
@@ -80,7 +76,7 @@ export function createAlertService(ctx: FeatureContext, capacity: () => Promise<
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
     const { offsiteProblems = [], certificateProblems = [], rebootProblem, tieBreaker } = api.views.problemFields();
     return [
-      ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
+      ...[...dataSets.values()].flatMap(backupAlerts),
       ...nodes.flatMap(machineAlerts),
       ...nodes.flatMap(faultAlerts),
       ...[...offsiteProblems, ...repairedDamage(peer.state(), clock.wall())].flatMap(offsiteAlerts),
@@ -89,7 +85,7 @@ export function createAlertService(ctx: FeatureContext, capacity: () => Promise<
       ...tieBreakerAlerts(tieBreaker),
       ...shortfalls.map(capacityAlert),
       ...gitAlerts(peer.state(), clock.wall()),
-      ...(clusterSupports(peer.state(), FAULTS_VERSION) ? tasks.flatMap(waitingAlerts) : []),
+      ...tasks.flatMap(waitingAlerts),
       ...tasks.flatMap((task) => {
         const shown = viewTask(view, task);
         const own = taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall());

@@ -3,9 +3,6 @@ import { NodeIdSchema, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 
 const MIB = 1024 ** 2;
 
-/** The records version from which machines exchange logs. */
-export const LOGS_SINCE = 9;
-
 export const LOG_LIMITS = {
   /** How often output is read and copied. */
   intervalMs: 1000,

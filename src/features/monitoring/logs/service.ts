@@ -4,7 +4,6 @@ import { excludedBy } from '#core/backup/exclusions.ts';
 import { copyConstraintsOf } from '#core/state/groups.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { encodeCbor } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { hashText, rendezvousScore } from '#model/rendezvous.ts';
 import type { KeptLogs } from '#ports/kept-logs.ts';
@@ -17,7 +16,7 @@ import { createAnswerer } from './answers.ts';
 import { Copier } from './copier.ts';
 import { COPY, type Method } from './messages.ts';
 import { localExpiry } from '#services/local-expiry.ts';
-import { expiredRuns, LOG_LIMITS, LOGS_SINCE, type RunInfo } from './model.ts';
+import { expiredRuns, LOG_LIMITS, type RunInfo } from './model.ts';
 import { LogReader } from './reader.ts';
 import { Recorder } from './recorder.ts';
 import { stackLogRoute } from './stack-log.ts';
@@ -37,8 +36,7 @@ export function createLogService(ctx: FeatureContext): LogService {
   const { peer } = driver;
   const { self } = transport;
   const store = new LogStore(join(ctx.dataDir, 'logs'), log);
-  const machines = (): NodeId[] =>
-    clusterSupports(peer.state(), LOGS_SINCE) ? [...peer.state().peers.keys()].filter(isThere(peer)) : [];
+  const machines = (): NodeId[] => [...peer.state().peers.keys()].filter(isThere(peer));
   const score = (node: NodeId): number => rendezvousScore(hashText(node), hashText(self));
 
   async function ask<R, A>(node: NodeId, method: Method<R, A>, request: R, signal?: AbortSignal): Promise<A> {

@@ -3,10 +3,10 @@ import { cancelOperation, conflictOf, listOperations, tasksIn } from '#core/stat
 import { peerName } from '#core/state/peer-name.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { OPERATIONS_VERSION, type OperationKind, OperationView } from '#model/operations.ts';
+import { type OperationKind, OperationView } from '#model/operations.ts';
 import { Str } from '#model/record-schemas.ts';
 import { didYouMean } from '#model/suggest.ts';
-import { commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { commitAndApply, metaOf } from '#services/api/context.ts';
 import { route } from '#services/api/openapi.ts';
 import { itemsOf } from '#services/api/schemas.ts';
 import type { FeatureService } from '#services/feature-service.ts';
@@ -47,7 +47,6 @@ export const createLongOperationService = ({ driver }: FeatureContext): FeatureS
         params: Type.Object({ id: Str(256) }),
       }),
       async (request) => {
-        expectVersion(api, OPERATIONS_VERSION, 'cancelling an operation');
         await driver.readCurrent();
         const { id } = request.params;
         const all = viewOperations(driver.peer.state());

@@ -3,7 +3,7 @@ import { type CheckResult, CLOCK_FAULT, CLOCK_TOLERANCE_MS } from '#model/machin
 import type { MachineCheck } from '#ports/machine-check.ts';
 import type { FeatureContext } from '#features/context.ts';
 
-/** Answered with the wall clock in milliseconds, as decimal text. Earlier releases refuse it. */
+/** Answered with the wall clock in milliseconds, as decimal text. */
 export const METHOD_CLOCK = 'clock.read';
 
 const PEERS_ASKED = 4;

@@ -6,9 +6,8 @@ import { readText } from '#adapters/host/sysfs.ts';
 import { bootId } from '#adapters/process/proc-fs.ts';
 import { INCIDENT_LIMITS } from '#core/peer/incident-queue.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { type NodeId, wallMs } from '#model/ids.ts';
-import { type Incident, START_INCIDENT_VERSION } from '#model/incidents.ts';
+import type { Incident } from '#model/incidents.ts';
 import { isRecord } from '#model/schema-check.ts';
 import type { FeatureContext } from '#features/context.ts';
 
@@ -47,7 +46,6 @@ export function reportStart({ driver, dataDir, clock }: FeatureContext): (signal
 
   async function report(hasRebooted: boolean, lastStartIndex: number, signal: AbortSignal): Promise<void> {
     while (!(await driver.readCurrent()).ok) await sleep(INCIDENT_LIMITS.retryMs, undefined, { signal });
-    if (!clusterSupports(peer.state(), START_INCIDENT_VERSION)) return;
     // A shutdown moves the tasks before the peer stops.
     const moved = closedOn(peer.state(), peer.self, shutdownIndex > lastStartIndex ? shutdownIndex : applied);
     // A restart of the peer leaves the other tasks running, and is no news for them.

@@ -6,9 +6,8 @@ import { peerName } from '#core/state/peer-name.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
-import { OUTAGE_VERSION, type OutagePhase, type OutageReport, OutageReportSchema, outageMs } from '#model/outage.ts';
+import { type OutagePhase, type OutageReport, OutageReportSchema, outageMs } from '#model/outage.ts';
 import { Closed, checker, Null, SlotNumber, TaskIdSchema } from '#model/record-schemas.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { DataHooks } from '#ports/replica-hooks.ts';
@@ -65,7 +64,7 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
     const [routedAt, at] = [clock.mono(), clock.wall()];
     await comparisons.get(ended);
     const outage = reportOf(ended, routedAt);
-    if (outage === undefined || generation === undefined || !clusterSupports(peer.state(), OUTAGE_VERSION)) return;
+    if (outage === undefined || generation === undefined) return;
     const command = recordOutage.create({ by: peer.self, at }, { taskId, slot, generation, outage });
     while (!(await driver.propose(command)).ok) await delay(RETRY_MS, undefined, { signal });
   }
@@ -85,7 +84,7 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
   /** Counts the time of `step` as `phase`. If the step fails, the outage stays in that phase until the next attempt. */
   async function during<T>(replica: DesiredReplica, phase: OutagePhase, step: () => Promise<T>): Promise<T> {
     const begun = tracker.starting(replica, phase, clock.mono());
-    if (begun && clusterSupports(peer.state(), OUTAGE_VERSION)) comparisons.set(begun, compareWithOthers(begun));
+    if (begun) comparisons.set(begun, compareWithOthers(begun));
     const result = await step();
     tracker.starting(replica, 'container', clock.mono());
     return result;

@@ -1,6 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { inParallel } from '#driver/in-parallel.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker } from '#model/record-schemas.ts';
@@ -58,7 +57,6 @@ export class TelemetryExchange {
   async copy(samples: readonly Sample[]): Promise<void> {
     const { transport, driver } = this.#ctx;
     this.#recent = [...this.#recent, ...samples].slice(-RECENT_SAMPLES);
-    if (!clusterSupports(driver.peer.state(), 8)) return;
     const holder = this.#holder;
     this.#holder = undefined;
     const score = (id: NodeId) => (id === holder ? 2 ** 32 : rendezvousScore(hashText(id), hashText(transport.self)));
@@ -102,7 +100,7 @@ export class TelemetryExchange {
   async #read(id: NodeId, selection: Selection): Promise<Samples | undefined> {
     const { transport, driver, clock } = this.#ctx;
     if (id === transport.self) return this.#store.read(selection, clock.wall());
-    if (!isThere(driver.peer)(id) || !clusterSupports(driver.peer.state(), 8)) return undefined;
+    if (!isThere(driver.peer)(id)) return undefined;
     if (!transport.connected().includes(id)) await transport.dial(id, AbortSignal.timeout(TIMEOUT_MS));
     return decodeSamples(await transport.request(id, METHOD_READ, encode(selection), { timeoutMs: TIMEOUT_MS }));
   }

@@ -49,7 +49,7 @@ const ALL = ['ci', 'owner', 'join'];
 
 it.each([
   [13, ['ci', 'owner', 'guest', 'join', 'late']],
-  // Earlier releases apply the same commands, and must come to the same records.
+  // The replay of an older log must reach the records that its cluster had.
   [12, ['guest', 'late']],
 ])('a sign-in and an invitation at a machine whose clock is ahead, at version %i', (version, kept) => {
   const { bed, issue, invite, keptAfter } = cluster(version);

@@ -9,8 +9,8 @@ import { N1, N2, N3, N4, replicatedCluster } from '#test/fixtures/replicated-clu
 
 const PLAN = { ifRequired: true, timeoutMs: 60_000 };
 
-async function api(version = RECORDS_VERSION) {
-  const { ctx } = await recordsApi(version);
+async function api() {
+  const { ctx } = await recordsApi(RECORDS_VERSION);
   Object.assign(ctx.driver.peer, { self: 'n1' });
   const app = await createApi(ctx, [{ routes: (routes) => powerRoutes(routes, ctx, async () => ({ items: [] })) }]);
   onTestFinished(() => app.close());
@@ -27,12 +27,6 @@ test('checks, stores and removes a schedule', async () => {
   expect(await put('0 4 30 2 *')).toContain('no future time');
   expect(JSON.parse(await put('0 4 * * *')).schedule.nextAt).toBe(Date.parse('2023-11-15T04:00Z'));
   expect(JSON.parse(await call('DELETE', 'reboot/schedule'))).toEqual({ items: [] });
-});
-
-test('needs this release on every machine', async () => {
-  const call = await api(10);
-  expect(await call('POST', 'reboot', PLAN)).toContain('needs this release');
-  expect(await call('POST', 'shutdown', { timeoutMs: 1000 })).toContain('needs this release');
 });
 
 test('a peer that has opted out or is no service may not take its machine down', () => {

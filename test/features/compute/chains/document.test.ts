@@ -2,7 +2,6 @@ import { expect, test } from 'vitest';
 import { ChainSpec } from '#features/compute/chains/model.ts';
 import { parseChainDocument, parseChainFile } from '#features/compute/chains/document.ts';
 import { checker } from '#model/record-schemas.ts';
-import { whyUnsupported } from '#model/released/commands.ts';
 import { fillParameters } from '#features/compute/chains/model/parameters.ts';
 
 const FILE = `name: camera
@@ -59,15 +58,4 @@ test('fills in parameters once, and only in a chain that declares some', () => {
   const spec = specOf(`${FILE}parameters: { url: null, level: 1.10 }`);
   expect(fillParameters(texts, spec, { url: `$& \${level}` })).toEqual([`$& \${level} 1.10`, `\${url}`]);
   expect(fillParameters(texts, specOf(FILE), {})).toEqual(texts);
-});
-
-test.each([
-  ['[faces, plates]', 'faces'],
-  ['command: decode }', 'command: decode, source: true }'],
-  ['latency: 200ms', 'parameters: { a: 1 }'],
-])('a cluster with peers of 0.5.0 refuses %s changed to %s', (from, to) => {
-  const refusal = (text: string) =>
-    whyUnsupported(11, { type: 'feature', name: 'chain.apply', body: { spec: specOf(text), start: false } } as never);
-  expect(refusal(FILE)).toBeUndefined();
-  expect(refusal(FILE.replace(from, to))).toContain('upgrade every machine');
 });

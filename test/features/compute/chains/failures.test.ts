@@ -1,12 +1,11 @@
 import { expect, test } from 'vitest';
-import { failedHandlerOf, startFailureOf } from '#features/compute/chains/core/failures.ts';
+import { startFailureOf } from '#features/compute/chains/core/failures.ts';
 import type { SessionRecord } from '#features/compute/chains/model.ts';
 
 test('the field names the handler, whatever the message says', () => {
   const startFailure = { handler: 'a', variant: 'v' };
   const message = 'handler b (w) did not start on n1: it keeps exiting';
   expect(startFailureOf({ startFailure, message } as SessionRecord)).toEqual(startFailure);
-  expect(failedHandlerOf({ handler: 'a', error: 'handler b on n1: status 500' })).toBe('a');
 });
 
 test.each([
@@ -19,11 +18,4 @@ test.each([
   ['', undefined],
 ])('reads a session of records version 9 that says "%s"', (message, expected) => {
   expect(startFailureOf({ message } as SessionRecord)).toEqual(expected);
-});
-
-test.each([
-  ['handler a on n1: status 500', 'a'],
-  ['no result within 2000 ms: handler a on n1: not ready', undefined],
-])('reads a failed packet of records version 9 that says "%s"', (error, expected) => {
-  expect(failedHandlerOf({ error })).toBe(expected);
 });

@@ -10,8 +10,9 @@ import { parseChainDocument } from '#features/compute/chains/document.ts';
 import type { ChainDocument } from '#features/compute/chains/schemas.ts';
 import { readArchitecture } from '#features/compute/strategies/configure/architecture.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { RECORDS_VERSION } from '#model/wire.ts';
 
-function project(version = 9) {
+function project() {
   const directory = mkdtempSync(join(tmpdir(), 'task-org-files-'));
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
   const write = (path: string, content = path): string => {
@@ -21,7 +22,7 @@ function project(version = 9) {
   };
   const peer = { stored: new Set<string>(), uploads: 0, afterCheck: () => {} };
   const client = {
-    get: async () => ({ version: { current: version } }),
+    get: async () => ({ version: { current: RECORDS_VERSION } }),
     stream: async (_method: string, path: string, _headers: object, body: Readable) => {
       await buffer(body);
       peer.stored.add(path.split('/').at(-1) as string);
@@ -100,13 +101,6 @@ test('files that are released just before the document arrives are uploaded agai
   peer.afterCheck = () => peer.stored.clear();
   await apply({ files: 'main.py' });
   expect(peer.uploads).toBe(2);
-});
-
-test('nothing is uploaded to a cluster with an earlier release', async () => {
-  const { write, apply, peer } = project(8);
-  write('main.py');
-  await expect(apply({ files: 'main.py' })).rejects.toThrow(/until every machine runs this release/);
-  expect(peer.uploads).toBe(0);
 });
 
 const files = { seed: `files-000000000000-${'a'.repeat(8)}-${'b'.repeat(32)}`, names: ['app'] };

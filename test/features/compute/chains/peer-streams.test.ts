@@ -59,14 +59,14 @@ async function pair({ isOpen = true, isReversed = false } = {}) {
       },
     );
     const recorder = new Recorder();
-    recorder.stream = (from, _method, payload, stream, signal) => {
+    recorder.stream = (from, _method, _payload, stream, signal) => {
       const source = (async function* () {
         for await (const bytes of stream.source) {
           seen.streamed += bytes.length;
           yield bytes;
         }
       })();
-      return streams.serve(from, payload, { ...stream, source }, signal);
+      return streams.serve(from, { ...stream, source }, signal);
     };
     recorder.onRequest = async (from, method, payload, signal) =>
       (await fast.onRequest(method, payload, signal, from)) as Uint8Array;
@@ -126,7 +126,7 @@ test('reports a direct connection that goes silent, and returns to the stream', 
   await until(() => seen.ids.length > count);
 });
 
-test('sends to an earlier release, which makes no offer', async () => {
+test('sends over the stream to a peer that makes no offer', async () => {
   const { b, send } = await pair();
   const headers: unknown[] = [];
   b.recorder.stream = async (_from, _method, _payload, stream) => {

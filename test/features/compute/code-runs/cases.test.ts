@@ -47,12 +47,6 @@ describe('requests', () => {
     expect(timeouts).toEqual([10_000, 60_000, 1000]);
   });
 
-  it('adds no field that an earlier release would refuse', () => {
-    const spec = specOf('a.sh', { outputs: [] });
-    expect(Object.keys(spec)).toEqual(['user', 'image', 'sourceName', 'compile', 'execute']);
-    expect(Object.keys(spec.execute)).not.toContain('cpuMs');
-  });
-
   it('pairs case files', () => {
     expect(pairCaseFiles(['10.in', 'README', '9.out', '9.in'])).toEqual([
       { name: '9', hasExpected: true },

@@ -80,7 +80,7 @@ test('dependents are rerun after their dependency, and wait for its new result',
   expect(rerun(bed, 'b', 'again')).toMatchObject({ reason: expect.stringContaining('has been removed') });
 });
 
-test('the history names no machines while older peers would reject them', () => {
+test('the history names no machines in a log from before records version 9', () => {
   const bed = new Bed([1], {}, 8);
   bed.submit('a', { retries: 1 });
   bed.tick();

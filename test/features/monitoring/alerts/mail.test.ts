@@ -152,18 +152,6 @@ it.each([' a@example.org ', 'Home NAS <a@example.org>', '"NAS, attic" <a@example
 it("takes a bot's token and chat with space around them", () =>
   expect(added({ url: 'https://host', format: 'telegram', password: ' 1:a ', to: ['7 '] }).to).toEqual(['7']));
 
-it('is refused by a cluster with an older peer, which still takes a plain webhook', () => {
-  const url = 'https://example.org';
-  const newer: Omit<NewWebhook, 'name'>[] = [
-    { url: 'smtp://host', to: ['a@example.org'], from: 'b@example.org' },
-    { url, format: 'telegram', to: ['1'], password: '1:a' },
-    { url, format: 'ping' },
-    { url, ca: certificate().cert },
-  ];
-  for (const hook of newer) expect(() => added(hook, 10)).toThrow('not supported at cluster version 10; upgrade');
-  expect(Object.keys(added({ url }, 10)).sort()).toEqual(['events', 'name', 'origin', 'sealed', 'sinceIndex']);
-});
-
 it.each([
   ['nas', 'example.org'],
   ['localhost.localdomain', 'example.org'],

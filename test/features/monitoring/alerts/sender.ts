@@ -1,4 +1,3 @@
-import type { ClusterState } from '#core/state/types.ts';
 import type { Alert, NewWebhook, Webhook } from '#features/monitoring/alerts/model.ts';
 import { checkReceiver, normalizeReceiver } from '#features/monitoring/alerts/receiver.ts';
 import { sealTarget } from '#features/monitoring/alerts/sealed-target.ts';
@@ -22,9 +21,9 @@ export const api = {
 } as unknown as ApiContext;
 
 /** The record that the API would store. */
-export function added(fields: Omit<NewWebhook, 'name'>, version = 11): Webhook {
+export function added(fields: Omit<NewWebhook, 'name'>): Webhook {
   const hook = normalizeReceiver({ name: 'ops', ...fields });
-  const view = checkReceiver(hook, { cluster: { version } } as ClusterState);
+  const view = checkReceiver(hook);
   return { name: hook.name, ...view, sinceIndex: 0, sealed: sealTarget(api, hook) };
 }
 

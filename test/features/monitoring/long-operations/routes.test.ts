@@ -96,12 +96,11 @@ test('only an admin cancels what only an admin can begin', async () => {
   expect(await list()).toEqual([]);
 });
 
-test('beside peers of the previous release, entries are applied as they apply them', async () => {
-  const { run, call, list, restore } = await site(11);
+test('entries from before records version 12 are applied without the check for conflicts', async () => {
+  const { run, list, restore } = await site(11);
   restore();
   expect(await list()).toMatchObject([{ kind: 'restore' }]);
   expect([restore('b'.repeat(32)), run(desire('db', 'running'))]).toEqual([{ ok: true }, { ok: true }]);
-  expect((await call('DELETE', '/operations/restore:aaaaaaaa')).error.message).toContain('on every machine');
 });
 
 test('a restored task whose version no machine has takes its tag, with a warning', async () => {

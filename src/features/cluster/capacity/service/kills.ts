@@ -3,8 +3,6 @@ import { slotText } from '#core/lease/keys.ts';
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaId } from '#core/reconcile/types.ts';
 import { groupOwner } from '#core/state/groups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { NEEDS_VERSION } from '#model/needs.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { recordNeeds, relieveMemory } from '../core/commands.ts';
 import { coarse } from '../core/meter.ts';
@@ -33,7 +31,7 @@ export class Kills {
     const { peer } = api.driver;
     const replica = parseReplicaId(id);
     const task = replica && peer.state().tasks.get(replica.taskId);
-    if (!replica || !task || !isMeasurable(task.spec) || !clusterSupports(peer.state(), NEEDS_VERSION)) return;
+    if (!replica || !task || !isMeasurable(task.spec)) return;
     const { totalBytes, unreclaimableBytes, freeSwapBytes } = readMemoryUse();
     const freeBytes = totalBytes - unreclaimableBytes + freeSwapBytes;
     const limitBytes = task.spec.memoryBytes || Number.POSITIVE_INFINITY;

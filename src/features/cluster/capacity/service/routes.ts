@@ -1,8 +1,6 @@
 import { Type } from 'typebox';
 import { taskNamed } from '#core/state/task-named.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { NEEDS_VERSION } from '#model/needs.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { flag, route, type Routes } from '#services/api/openapi.ts';
 import { nodeName } from '#services/api/views.ts';
 import { firstFiring } from '#features/compute/jobs/core.ts';
@@ -40,8 +38,7 @@ export function capacityRoutes(app: Routes, api: ApiContext, report: () => Promi
         const task = taskNamed(peer.state(), name);
         return task ? { taskId: task.id, need: { ...need, slot: 0, specVersion: task.specVersion } } : [];
       });
-      if (items.length > 0 && clusterSupports(peer.state(), NEEDS_VERSION))
-        await commitAndApply(api, 'the needs of tasks', recordNeeds.create(metaOf(api), { items }));
+      if (items.length > 0) await commitAndApply(api, 'the needs of tasks', recordNeeds.create(metaOf(api), { items }));
       return {};
     },
   );
@@ -58,7 +55,6 @@ export function capacityRoutes(app: Routes, api: ApiContext, report: () => Promi
   }
 
   async function setSchedule(schedule: RebalanceSchedule | null): Promise<RebalanceView> {
-    expectVersion(api, NEEDS_VERSION, 'a schedule of rebalances');
     if (schedule !== null) firstFiring(schedule, clock.wall());
     await commitAndApply(api, 'the schedule', setRebalanceSchedule.create(metaOf(api), { schedule }));
     return viewRebalance(schedule?.copyData ?? false);

@@ -2,8 +2,7 @@ import { availableParallelism } from 'node:os';
 import { readMemoryUse } from '#adapters/host/cpu-memory.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaId } from '#core/reconcile/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { NEEDS_VERSION, type Room } from '#model/needs.ts';
+import type { Room } from '#model/needs.ts';
 import { taskAt } from '#model/task-update.ts';
 import { isInTestStack } from '#model/test-stacks.ts';
 import { readUsage } from '#ports/runtime.ts';
@@ -35,7 +34,7 @@ export class Sampler {
   }
 
   room(): Room | undefined {
-    return clusterSupports(this.#ctx.driver.peer.state(), NEEDS_VERSION) ? this.#room.room : undefined;
+    return this.#room.room;
   }
 
   #replicas() {
@@ -54,7 +53,7 @@ export class Sampler {
 
   async round(): Promise<void> {
     const { driver, clock, runtime, settings } = this.#ctx;
-    if (settings.witness || !clusterSupports(driver.peer.state(), NEEDS_VERSION)) return;
+    if (settings.witness) return;
     const now = clock.mono();
     const usedBytes = readMemoryUse().unreclaimableBytes;
     if (Math.abs(usedBytes - this.#lastChange.usedBytes) > NOTABLE_BYTES) this.#lastChange = { at: now, usedBytes };

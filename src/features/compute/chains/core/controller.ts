@@ -1,7 +1,6 @@
 import type { ControllerContext, ControllerResult, LeaderController } from '#core/peer/controllers.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { formatDuration } from '#model/human-units.ts';
 import { type MonoMs, monoMs, type NodeId } from '#model/ids.ts';
@@ -13,7 +12,6 @@ import {
   type SessionRecord,
   type Stage,
   type StartFailure,
-  TYPED_FAILURES_VERSION,
 } from '../model.ts';
 import { QUICK_STEPS } from './allocator.ts';
 import { deleteSessionCommand } from './commands.ts';
@@ -200,7 +198,7 @@ class SessionController {
     const text = `handler ${handler} (${variant}) did not start on ${machine}: ${cause}`;
     return {
       reason: `${text.slice(0, 800)} (see task-org logs ${stage.task})`,
-      ...(clusterSupports(ctx.state, TYPED_FAILURES_VERSION) && { startFailure: { handler, variant } }),
+      startFailure: { handler, variant },
     };
   }
 

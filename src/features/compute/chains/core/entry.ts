@@ -30,7 +30,7 @@ export type EntryEvent =
 export interface Outcome extends PacketResult {
   readonly waitMs: number;
   readonly spans: readonly Span[];
-  /** Where it failed; read it with `failedHandlerOf`. */
+  /** Where it failed. Absent if no handler is at fault, as after a timeout at the entry. */
   readonly handler?: string | undefined;
 }
 

@@ -4,7 +4,7 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand, featureRefusal } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { wallMs } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -206,7 +206,7 @@ export const advanceSession = defineCommand({
       endSession(change, withMessage(session, step.reason, step.startFailure), 'failed');
     else if (step.type === 'search') putSession(change, { ...session, needsSearch: step.needed });
     else {
-      const mark = clusterSupports(change.state, UNREPAIRED_VERSION) && ({ isUnrepaired: true } as const);
+      const mark = logHasReached(change.state, UNREPAIRED_VERSION) && ({ isUnrepaired: true } as const);
       putSession(change, { ...withMessage(session, step.message, step.startFailure), ...mark }, 'degraded');
     }
     return OK;

@@ -45,7 +45,7 @@ const Failure = Closed({
   /** `crashed`: the handler broke off with only this packet; `interrupted`: with others too. `rejected`: a 4xx answer. */
   cause: Type.Enum(['unavailable', 'stale', 'crashed', 'interrupted', 'rejected', 'error', 'too_large', 'timeout']),
   message: Str(MAX_ERROR_LENGTH),
-  /** Where it failed. From records version 10. */
+  /** Where it failed. */
   handler: Type.Optional(HandlerName),
   spans: Spans,
 });

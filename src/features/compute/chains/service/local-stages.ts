@@ -1,9 +1,8 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { FeatureContext } from '#features/context.ts';
 import type { Span } from '#features/monitoring/telemetry/model.ts';
 import { chains, sessionOf } from '../core/records.ts';
-import { lastHandlers, type Stage, TYPED_FAILURES_VERSION } from '../model.ts';
+import { lastHandlers, type Stage } from '../model.ts';
 import { type Failure, MAX_ERROR_LENGTH, NO_BODY, type Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
 import { joinPackets, statusText } from './handler-call.ts';
@@ -144,7 +143,7 @@ export class LocalStages {
     const { peer } = this.#ctx.driver;
     const handler = chains.get(peer.state(), chain)?.spec.handlers[to]?.name;
     const message = `handler ${handler ?? to} on ${nodeName(peer, peer.self)}: ${text}`.slice(0, MAX_ERROR_LENGTH);
-    const named = handler !== undefined && clusterSupports(peer.state(), TYPED_FAILURES_VERSION) && { handler };
+    const named = handler !== undefined && { handler };
     this.#streams.send(entry, { kind: 'failure', id, cause, message, ...named, spans }, NO_BODY);
   }
 }

@@ -22,7 +22,7 @@ const MESSAGE_BYTES = 2048;
 const BATCH_BYTES = 60_000;
 const IDLE_MS = 60_000;
 const DIRECT_RETRY_MS = 60_000;
-/** As a stream's payload, it asks for an offer. Earlier releases send an empty payload, and ignore this one. */
+/** The payload of every stream. A peer of 0.8.0 makes no offer without it. */
 const WANTS_OFFER = Uint8Array.of(1);
 /** The header of a stream's last frame if the rest follows on the direct connection. */
 const SWITCH = 'direct';
@@ -94,7 +94,7 @@ export class PeerStreams {
   }
 
   /** `signal` must abort when the stream ends or breaks. */
-  async serve(from: NodeId, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
+  async serve(from: NodeId, stream: ByteStream, signal: AbortSignal): Promise<void> {
     const deliver = ({ header, body }: Frame): void => {
       if (!checkMessage(header).ok) {
         this.#transport.blame(from);
@@ -103,7 +103,7 @@ export class PeerStreams {
       this.#events.onMessage(from, header as Message, body);
     };
     try {
-      const direct = payload[0] === WANTS_OFFER[0] ? await this.#listener.offer(signal) : undefined;
+      const direct = await this.#listener.offer(signal);
       if (direct) await stream.write(encodeFrame(direct.offer, NO_BODY));
       for await (const frame of readFrames(stream.source))
         if (direct && frame.header === SWITCH) await receive(await direct.socket, deliver);

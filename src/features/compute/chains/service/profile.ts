@@ -3,7 +3,7 @@ import { TaskOrgError } from '#model/errors.ts';
 import { wallMs } from '#model/ids.ts';
 import type { Span } from '#features/monitoring/telemetry/model.ts';
 import { deleteSessionCommand, recordMeasurements, startSessionCommand } from '../core/commands.ts';
-import { failedHandlerOf, startFailureOf } from '../core/failures.ts';
+import { startFailureOf } from '../core/failures.ts';
 import { planInput } from '../core/problem.ts';
 import { profileTargets } from '../core/profiling.ts';
 import { sessionOf, variantDigest } from '../core/records.ts';
@@ -79,7 +79,7 @@ async function runRound(
     for (const end = clock.mono() + ROUND_MS; samples.length < WARM_UP + count && clock.mono() < end;) {
       signal.throwIfAborted();
       const outcome = await runtime.dataPlane.entry(chain, session).submit(packet);
-      if (outcome.status !== 'ok') return { ok: false, handler: failedHandlerOf(outcome), message: outcome.error };
+      if (outcome.status !== 'ok') return { ok: false, handler: outcome.handler, message: outcome.error };
       samples.push(outcome.spans);
     }
     return { ok: true, spans: samples.slice(Math.min(WARM_UP, samples.length - 1)).flat() };

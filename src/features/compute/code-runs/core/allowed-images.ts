@@ -7,7 +7,7 @@ import { Closed, Str } from '#model/record-schemas.ts';
 
 // A run can read all of its image, and the cluster fetches that with its own registry logins. So submitters choose from a list.
 
-export const ALLOWED_IMAGES_SINCE = 9;
+const ALLOWED_IMAGES_SINCE = 9;
 export const MAX_ALLOWED_IMAGES = 100;
 /** Docker Hub's public images for the languages that the page offers. */
 const DEFAULT_IMAGES = ['busybox:*', 'eclipse-temurin:*', 'gcc:*', 'python:*'];

@@ -1,6 +1,6 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { isAbsolute, join } from 'node:path';
+import { join } from 'node:path';
 import type { ApiClient } from '#client/api-client.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { note } from '#terminal/output.ts';
@@ -8,9 +8,8 @@ import type { ShipOptions } from '#features/compute/jobs/cli.ts';
 import type { CheckedInputs } from '../client/inputs.ts';
 import { type PreparedJob, prepareInputs, sendInputs } from '../client/upload.ts';
 import { isStdinActive, saveStdin, stdinOrigin } from './stdin.ts';
-import type { ClusterView } from '#services/api/schemas.ts';
-import { FILES_SINCE } from '../model.ts';
-import * as script from './script.ts';
+
+export { isScript } from './script.ts';
 
 const PROGRESS_MS = 2000;
 
@@ -25,22 +24,13 @@ async function sendWithProgress(client: ApiClient, inputs: CheckedInputs): Promi
   return await sendInputs(client, inputs, (bytes) => void (sent = bytes)).finally(() => clearInterval(timer));
 }
 
-const takesFiles = async (client: ApiClient): Promise<boolean> =>
-  (await client.get<ClusterView>('/v1/cluster')).version.current >= FILES_SINCE;
-
-/** During an upgrade, a word that may be a command of the machine or the image stays one. */
-export const isScript = async (client: ApiClient, word: string, mayBeRemote: boolean): Promise<boolean> =>
-  (await script.isScript(word, mayBeRemote)) && (!(mayBeRemote || isAbsolute(word)) || (await takesFiles(client)));
-
-async function takesStdin(client: ApiClient, asked: boolean | undefined, hasFiles: boolean): Promise<boolean> {
+async function takesStdin(asked: boolean | undefined, hasFiles: boolean): Promise<boolean> {
   if (asked !== undefined) return asked;
   const origin = stdinOrigin();
   if (origin === 'inherited' && hasFiles)
     note('standard input is shared with the calling script, so it is not sent; --stdin sends it');
   if (origin === 'none' || origin === 'inherited') return false;
-  if (await takesFiles(client)) return origin === 'redirected' || (await isStdinActive());
-  if (origin === 'redirected') note('standard input is not sent until every machine runs this release');
-  return false;
+  return origin === 'redirected' || (await isStdinActive());
 }
 
 async function upload(client: ApiClient, jobs: readonly PreparedJob[]): Promise<unknown[]> {
@@ -86,7 +76,7 @@ export async function ship(
   // Before standard input is read, so that a wrong path is reported at once.
   const jobs = await prepare({});
   const hasFiles = jobs.some(({ inputs }) => inputs !== undefined);
-  if (!(await takesStdin(client, stdin, hasFiles))) return await upload(client, jobs);
+  if (!(await takesStdin(stdin, hasFiles))) return await upload(client, jobs);
   return await inTemporaryDirectory(async (dir) => {
     const path = join(dir, 'stdin');
     return await upload(client, (await saveStdin(path)) > 0 ? await prepare({ stdin: path }) : jobs);

@@ -1,5 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
-import { TaskOrgError } from '#model/errors.ts';
 import { expectOk } from '#services/api/context.ts';
 import { bytesOf, route, type Routes } from '#services/api/openapi.ts';
 import { TAR_TYPE, whileWaited, withBody } from '#services/api/streaming.ts';
@@ -15,10 +13,6 @@ export type Upload = (archive: AsyncIterable<Uint8Array>, signal: AbortSignal) =
 export const createUpload =
   ({ driver, clock }: FeatureContext, snapshots: Snapshots): Upload =>
   async (archive, signal) => {
-    if (!clusterSupports(driver.peer.state(), 9))
-      throw new TaskOrgError('wrong_version', 'job files need every machine to run this release', {
-        hint: 'finish the upgrade; task-org node ls shows the versions',
-      });
     const stored = await snapshots.storeArchive(archive, signal);
     expectOk(await driver.propose(recordUpload.create({ by: driver.peer.self, at: clock.wall() }, stored)), 'upload');
     return { upload: stored.root, files: stored.files, sizeBytes: stored.sizeBytes };

@@ -1,4 +1,4 @@
-import { Argument, type Command, Option } from 'commander';
+import { Argument, type Command } from 'commander';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatDuration } from '#model/human-units.ts';
 import { clientAction, examples, formatOption, whole } from '#terminal/command.ts';
@@ -46,7 +46,6 @@ export function schedulerCommands(program: Command): void {
     .command('set')
     .description('change settings; queued and running jobs are kept')
     .addArgument(new Argument('[strategy]', 'how jobs are ordered and placed').choices(STRATEGIES))
-    .addOption(new Option('--strategy <strategy>').choices(STRATEGIES).hideHelp())
     .option('--wait-time <duration>', 'how long new jobs are collected into a batch', duration)
     .option('--ageing <duration>', 'waiting this long adds one to a priority', duration)
     .option('--reserve-after <duration>', 'how long the first job of the queue may be overtaken', duration)
@@ -55,8 +54,8 @@ export function schedulerCommands(program: Command): void {
     .option('--max-finished <jobs>', 'most finished jobs kept', whole(1))
     .addOption(formatOption('table or json'))
     .addHelpText('after', examples('task-org scheduler set best-fit-decreasing --wait-time 500ms'));
-  clientAction(set, async (client, named: string | undefined) => {
-    const { strategy = named, waitTime, ageing, reserveAfter, retention, maxQueued, maxFinished, format } = set.opts();
+  clientAction(set, async (client, strategy: string | undefined) => {
+    const { waitTime, ageing, reserveAfter, retention, maxQueued, maxFinished, format } = set.opts();
     const patch = {
       strategy,
       waitTimeMs: waitTime,

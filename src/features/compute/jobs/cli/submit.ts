@@ -24,7 +24,7 @@ export interface ShipOptions {
 
 /** The part of the job-files feature in a submission. */
 export interface FileShipper {
-  isScript(client: ApiClient, word: string, mayBeRemote: boolean): Promise<boolean>;
+  isScript(word: string, mayBeRemote: boolean): Promise<boolean>;
   ship(client: ApiClient, documents: readonly unknown[], options: ShipOptions): Promise<unknown[]>;
 }
 
@@ -128,7 +128,7 @@ async function documentsOf(
   const dashes = process.argv.indexOf('--');
   const isBeforeDashes = words.length > (dashes < 0 ? 0 : process.argv.length - dashes - 1);
   const mayBeRemote = ['image', 'workdir', 'volumes'].some((name) => name in fields);
-  if (isBeforeDashes && (await shipper.isScript(client, first, mayBeRemote)))
+  if (isBeforeDashes && (await shipper.isScript(first, mayBeRemote)))
     return {
       documents: [checkFlags({ ...fields, script: first, args: words.slice(1) })],
       baseDir: '.',

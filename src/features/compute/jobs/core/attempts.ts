@@ -3,7 +3,7 @@ import { taskDesire, taskRemove, taskSubmit } from '#core/state/apply-tasks.ts';
 import { addEvent, putTask } from '#core/state/change.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { type NodeId, type TaskId, taskId, type WallMs, wallMs } from '#model/ids.ts';
 import { SHARED_VOLUMES_LABEL, sharedTaskName } from '#model/shared-volumes.ts';
 import { isInternal, networkMode } from '#model/task-network.ts';
@@ -187,7 +187,7 @@ export function withPastAttempt(
   outcome: string,
   at: WallMs,
 ): JobRecord['history'] {
-  const machines = clusterSupports(state, 9) && { machines: machinesOf(state, job) };
+  const machines = logHasReached(state, 9) && { machines: machinesOf(state, job) };
   return [...job.history, { attempt: job.attempt, outcome, reason: job.reason, at, ...machines }].slice(
     -JOB_LIMITS.history,
   );

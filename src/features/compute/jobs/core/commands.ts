@@ -4,7 +4,7 @@ import { addEvent } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -214,7 +214,7 @@ export const addSchedule = defineCommand({
     if (withoutInputs) return withoutInputs;
     const conflict = sharingConflict(c.state, schedule.spec);
     if (conflict !== undefined) return refused('refused', `${conflict}; give sharedVolumes another name`);
-    schedules.put(c, name, clusterSupports(c.state, 9) ? { ...schedule, addedAt: c.at } : schedule);
+    schedules.put(c, name, logHasReached(c.state, 9) ? { ...schedule, addedAt: c.at } : schedule);
     return OK;
   },
 });

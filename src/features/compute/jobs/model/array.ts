@@ -13,7 +13,7 @@ type Range = Static<typeof Range>;
 export const JobArray = Closed({
   first: Index,
   count: Whole(1, MAX_ARRAY_JOBS),
-  /** Only if the indices have gaps. They may overlap. Since version 9, like `maxRunning`. */
+  /** Only if the indices have gaps. They may overlap. */
   ranges: Type.Optional(Type.Array(Range, { minItems: 1, maxItems: MAX_RANGES })),
   maxRunning: Type.Optional(Whole(1, MAX_ARRAY_JOBS)),
 });

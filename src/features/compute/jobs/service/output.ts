@@ -1,9 +1,8 @@
 import { peerName } from '#core/state/peer-name.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
-import type { KeptLogs, LogEvent } from '#ports/kept-logs.ts';
+import type { LogEvent } from '#ports/kept-logs.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { FRAME, type StreamFrame } from '#services/remote/stream-frames.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -12,9 +11,6 @@ import type { JobRecord } from '../model.ts';
 import type { JobWhy } from '../schemas.ts';
 import { readReleasedLog } from '#stored/job-output.ts';
 import { askMachine, METHOD_LOGS } from './rpc.ts';
-
-/** From this records version on, output is read from any machine that keeps it. */
-const KEPT_LOGS_SINCE = 9;
 
 interface OutputOptions {
   readonly follow?: boolean;
@@ -57,23 +53,15 @@ export async function attemptOutput(
   return askMachine(api, run.node, METHOD_LOGS, { follow, tail, taskId: run.id }, signal);
 }
 
-/** Answers `job.logs`: during an upgrade, and for jobs that finished before it. */
+/** Answers `job.logs`, which is asked only if no machine keeps a log of the run. Its output may be in a file of release 0.2.0. */
 export async function* localOutput(
   { driver, dataDir }: FeatureContext,
-  logs: KeptLogs | undefined,
   taskId: TaskId,
-  { follow = false, tail = LIMITS.logsTailLines }: OutputOptions,
-  signal: AbortSignal,
+  { tail = LIMITS.logsTailLines }: OutputOptions,
 ): AsyncGenerator<StreamFrame> {
-  const isRunning = (): boolean => driver.peer.state().tasks.get(taskId)?.desired === 'running';
-  if (!clusterSupports(driver.peer.state(), KEPT_LOGS_SINCE)) {
-    const following = follow && { follow: { isStarting: isRunning, isOver: () => true } };
-    const kept = await logs?.read({ taskId }, { tail, isLocal: true, runsBack: 0, ...following }, signal);
-    if (kept) return yield* framesOf(kept);
-  }
   const frames = await readReleasedLog(dataDir, taskId, tail);
   if (frames) yield* frames;
-  else if (!isRunning())
+  else if (driver.peer.state().tasks.get(taskId)?.desired !== 'running')
     yield note('no output is kept: the task never started or wrote nothing, or its output made room for newer');
 }
 

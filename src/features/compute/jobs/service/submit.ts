@@ -1,33 +1,17 @@
 import { createHash } from 'node:crypto';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { SHARED_VOLUMES_SINCE } from '#model/shared-volumes.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { addSchedule, submitJob } from '../core/commands.ts';
 import { whyNever } from '../core/views.ts';
-import { type ParsedJob, parseJobDocument } from '../document.ts';
+import { parseJobDocument } from '../document.ts';
 import { nextFiring } from '../model/cron.ts';
 import { lacksUpload } from '../model/files.ts';
 import type { JobAccepted } from '../schemas.ts';
 import { commit } from './api.ts';
 
-/** Until the cluster knows shared volumes, a schedule that does not ask for them is stored without. */
-function parseForCluster(api: ApiContext, document: unknown, defaultName: string): ParsedJob {
-  const parsed = parseJobDocument(document, defaultName);
-  const isShared = parsed.ok && parsed.timetable && parsed.spec.tasks.some((task) => task.sharedVolumes);
-  if (!isShared || clusterSupports(api.driver.peer.state(), SHARED_VOLUMES_SINCE)) return parsed;
-  const older = parseJobDocument({ sharedVolumes: false, ...(document as object) }, defaultName);
-  const message = 'each firing starts with empty volumes; submit the schedule again once every peer is upgraded';
-  return older.ok ? { ...older, warnings: [...older.warnings, { path: 'volumes', message }] } : older;
-}
-
 export async function submitDocument(api: ApiContext, document: unknown, id: string | undefined): Promise<JobAccepted> {
   const requestId = id ?? Buffer.from(api.random.bytes(12)).toString('hex');
-  const parsed = parseForCluster(
-    api,
-    document,
-    `job-${createHash('sha256').update(requestId).digest('hex').slice(0, 10)}`,
-  );
+  const parsed = parseJobDocument(document, `job-${createHash('sha256').update(requestId).digest('hex').slice(0, 10)}`);
   if (!parsed.ok)
     throw new TaskOrgError('invalid_input', 'the job document is invalid', {
       details: parsed.issues,

@@ -8,7 +8,7 @@ import { SEED_CONTENT } from '#model/task-mounts.ts';
 import { referencesOf } from '#model/task-secrets.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { DOCKER_RESTARTS_VERSION } from '#model/task-stack.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { chains, removeChain, runChain, stopSession } from '#features/compute/chains/core.ts';
 import { deployStack, removeStack } from '#features/applications/compose/core.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
@@ -137,7 +137,7 @@ export function startPhase(
   if (missing !== undefined) return refused('not_found', missing);
   const seed = seedOf(state, architecture, data, phase);
   // An entity is a service of a stack, but has the policies of a task document.
-  const defaults = clusterSupports(state, DOCKER_RESTARTS_VERSION) && { onUnhealthy: 'stop' as const };
+  const defaults = logHasReached(state, DOCKER_RESTARTS_VERSION) && { onUnhealthy: 'stop' as const };
   const specOf = (entity: Pick<Entity, 'name' | 'spec' | 'dataPath'>): TaskSpec => {
     const spec = { ...defaults, ...placedSpec(entity, instanceOf(state, name), storage) };
     if (entity.dataPath === null || seed === undefined) return spec;

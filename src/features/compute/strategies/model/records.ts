@@ -25,7 +25,7 @@ export const Architecture = Closed({
   parameters: Type.Array(Str(64), { maxItems: LIMITS.parameters }),
   /** The document as JSON, encrypted because it may hold passwords. */
   sealed: Bytes,
-  /** The shipped files that the document names. Since version 9. */
+  /** The shipped files that the document names. */
   seeds: Type.Optional(Type.Array(ShippedSeed, { maxItems: 256 })),
 });
 export type Architecture = Static<typeof Architecture>;
@@ -51,7 +51,7 @@ const Reference = Closed({
   entity: EntityName,
   /** Null: the entity's output. */
   port: Null(Port),
-  /** It lists every replica, by DNS name or by relay port, and does not wait for them. Since version 12. */
+  /** It lists every replica, by DNS name or by relay port, and does not wait for them. */
   replicas: Type.Optional(OneOf('dns', 'relay')),
 });
 export type Reference = Static<typeof Reference>;
@@ -62,7 +62,7 @@ const Entity = Closed({
   spec: TaskSpec,
   storageBytes: Whole(),
   dataPath: Null(Str(256)),
-  /** What it sees there in place of the whole data set. Since version 12. */
+  /** What it sees there in place of the whole data set. */
   dataPart: Type.Optional(Str(256)),
   /** Values that are known only at run time. The spec has a placeholder for each. */
   references: Type.Array(Reference, { maxItems: LIMITS.referencesPerEntity }),
