@@ -3,7 +3,7 @@ import type { ReplicaId } from '#core/reconcile/types.ts';
 import type { ReplicaUsage } from '#ports/runtime.ts';
 import { readCounters } from '../host/cpu-memory.ts';
 import { readNumber } from '../host/sysfs.ts';
-import { cgroupMounts, cgroupsOf, directoryOf } from '../process/cgroup-fs.ts';
+import { enclosingCgroups } from '../process/enclosing-cgroups.ts';
 import type { CpuSample } from '../process/process-stats.ts';
 import { CPU_SAMPLE_MS, memoryUse } from './container-stats.ts';
 import { dockerClient } from './docker-client.ts';
@@ -51,15 +51,9 @@ export class ContainerUsage {
 }
 
 function directoriesOf(containerId: string, pid: number): Directories | undefined {
-  const groups = cgroupsOf(pid);
-  const mounts = cgroupMounts();
-  const find = (controller: string): string | undefined => {
-    const mount = mounts.find(({ controllers }) => controllers.includes(controller));
-    const names = groups?.get(controller)?.split('/') ?? [];
-    // The process may be in a group below the container's. In another pid namespace, the number names another process.
-    const depth = names.findIndex((name) => name.includes(containerId));
-    return mount === undefined || depth < 0 ? undefined : directoryOf(mount, names.slice(0, depth + 1).join('/'));
-  };
+  const groups = enclosingCgroups(pid, containerId);
+  const find = (controller: string): string | undefined =>
+    groups.find(({ mount }) => mount.controllers.includes(controller))?.dir;
   const cpu = find('cpuacct') ?? find('v2');
   const memory = find('memory') ?? find('v2');
   return cpu === undefined || memory === undefined ? undefined : { cpu, memory };

@@ -3,6 +3,8 @@ import { hasErrno } from '#model/errors.ts';
 
 // Mount tables. Reading one touches no mounted file system.
 
+const OWN_MOUNTS = '/proc/self/mountinfo';
+
 export const LIVE_FOLDER_TYPE = 'fuse.task-org-live';
 /** Marks the directory below the live folder of a bind. */
 export const NOTICE_FILE = 'task-org-not-mounted.txt';
@@ -24,9 +26,11 @@ export interface MountEntry {
 const unescaped = (field: string): string =>
   field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
 
-function textOf(file: string): string {
+type Encoding = 'utf8' | 'latin1';
+
+function textOf(file: string, encoding: Encoding = 'utf8'): string {
   try {
-    return readFileSync(file, 'utf8');
+    return readFileSync(file, encoding);
   } catch (error) {
     // Not Linux, no such file, or a process that has ended. Other errors must not read as "nothing is mounted".
     if (hasErrno(error, 'ENOENT', 'ESRCH', 'EINVAL', 'EACCES')) return '';
@@ -37,7 +41,7 @@ function textOf(file: string): string {
 const rowsOf = (text: string, separator: string | RegExp): string[][] =>
   text === '' ? [] : text.split('\n').map((line) => line.trim().split(separator).map(unescaped));
 
-/** The fields of each line of a mountinfo or fstab file. */
+/** The fields of each line of a table such as fstab. */
 export const readTable = (file: string, separator: string | RegExp): string[][] => rowsOf(textOf(file), separator);
 
 const parseMounts = (text: string): MountEntry[] =>
@@ -50,11 +54,14 @@ const parseMounts = (text: string): MountEntry[] =>
 let last: { readonly text: string; readonly mounts: readonly MountEntry[] } | undefined;
 
 /** Always reads the file. It is parsed only if it has changed, because that costs several times as much. */
-export function readMounts(file = '/proc/self/mountinfo'): readonly MountEntry[] {
-  const text = textOf(file);
+export function readMounts(file = OWN_MOUNTS, encoding: Encoding = 'utf8'): readonly MountEntry[] {
+  const text = textOf(file, encoding);
   if (text !== last?.text) last = { text, mounts: parseMounts(text) };
   return last.mounts;
 }
+
+/** All mount points as bytes, one Latin-1 character each, for paths that need not be UTF-8. */
+export const rawMountPoints = (): string[] => readMounts(OWN_MOUNTS, 'latin1').map(({ point }) => point);
 
 /** The paths at which live folders are mounted, whether or not they answer. */
 export const liveMounts = (): string[] =>

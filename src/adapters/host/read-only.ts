@@ -1,5 +1,8 @@
 import { constants } from 'node:fs';
-import { access, readFile, stat } from 'node:fs/promises';
+import { access, stat } from 'node:fs/promises';
+import { type MountEntry, readMounts } from './mounts.ts';
+
+const STOPPED_OPTIONS = ['emergency_ro', 'shutdown'];
 
 /** Whether the file system of `dir` refuses all writes. Writes nothing itself, so that an idle disk stays idle. */
 export async function isReadOnly(dir: string): Promise<boolean> {
@@ -9,9 +12,9 @@ export async function isReadOnly(dir: string): Promise<boolean> {
   if (code !== undefined) return false;
   const { dev } = await stat(dir, { bigint: true });
   const device = `${(dev >> 8n) & 0xfffn}:${(dev & 0xffn) | ((dev >> 12n) & 0xfff00n)}`;
-  return isStoppedByErrors(await readFile('/proc/self/mountinfo', 'latin1').catch(() => ''), device);
+  return isStoppedByErrors(readMounts(), device);
 }
 
 /** Newer kernels leave a failed ext4 mounted `rw`, and show its state only among the options. `device` is `MAJOR:MINOR`. */
-export const isStoppedByErrors = (mountinfo: string, device: string): boolean =>
-  mountinfo.split('\n').some((line) => line.split(' ', 3)[2] === device && /,(emergency_ro|shutdown)(,|$)/.test(line));
+export const isStoppedByErrors = (mounts: readonly MountEntry[], device: string): boolean =>
+  mounts.some((mount) => mount.device === device && mount.options.some((option) => STOPPED_OPTIONS.includes(option)));

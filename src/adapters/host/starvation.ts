@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { PRESSURE_WINDOW_MS, type Starvation } from '#model/slowness.ts';
-import { cgroupMounts, cgroupPids, cgroupsOf, directoryOf } from '../process/cgroup-fs.ts';
+import { cgroupPids } from '../process/cgroup-fs.ts';
 import { cgroupUsage } from '../process/replica-cgroup.ts';
 import { cpuUsage, readCounters, readCpuTimes } from './cpu-memory.ts';
 import { list, readText } from './sysfs.ts';
@@ -14,16 +14,6 @@ const SAMPLE_MS = 500;
 const QUIET_PERCENT = 10;
 const NEARLY_FULL_PERCENT = 90;
 const MAX_THREADS = 256;
-
-/** The directories of the cgroup around a process that has `name` in its name, one for each hierarchy. */
-export function cgroupDirsOf(pid: number, name: string): string[] {
-  const groups = cgroupsOf(pid);
-  return cgroupMounts().flatMap((mount) => {
-    const parts = groups?.get(mount.controllers.find((one) => groups.has(one)) ?? '')?.split('/') ?? [];
-    const depth = parts.findIndex((part) => part.includes(name)) + 1;
-    return (depth > 0 && directoryOf(mount, parts.slice(0, depth).join('/'))) || [];
-  });
-}
 
 /** The first of these files that exists, if it holds a number. */
 function numberIn(dirs: readonly string[], files: readonly string[], pattern = /^(\d+)$/): number | undefined {

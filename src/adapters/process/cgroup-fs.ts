@@ -1,11 +1,12 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { type MountEntry, readMounts } from '../host/mounts.ts';
 import { readText } from '../host/sysfs.ts';
 
 // Where cgroup hierarchies are mounted and which processes stand in them. No heavy imports: boot loads this.
 
 export interface CgroupMount {
-  /** `v2`, or the v1 controllers of this hierarchy, e.g. `['freezer']`. */
+  /** `v2`, or the options of a v1 mount, which include its controllers, e.g. `['rw', 'freezer']`. */
   readonly controllers: readonly string[];
   readonly v2: boolean;
   readonly dir: string;
@@ -13,20 +14,21 @@ export interface CgroupMount {
   readonly root: string;
 }
 
-/** cgroup mounts of this process, from /proc/self/mountinfo (proc(5)). Empty where there are none. */
+/** The cgroup mounts of this process. Empty if the mount table cannot be read: the supervisor calls this while it fences tasks. */
 export function cgroupMounts(): CgroupMount[] {
-  const text = readText('/proc/self/mountinfo', 'utf8') ?? '';
+  let table: readonly MountEntry[];
+  try {
+    table = readMounts();
+  } catch {
+    return [];
+  }
   // A later mount hides an earlier one at the same place.
   const mounts = new Map<string, CgroupMount>();
-  for (const line of text.split('\n')) {
-    const [left, right] = line.split(' - ');
-    const type = right?.split(' ')[0];
+  for (const { type, options, point, root } of table) {
     if (type !== 'cgroup' && type !== 'cgroup2') continue;
-    const fields = left?.split(' ') ?? [];
-    const controllers =
-      type === 'cgroup2' ? ['v2'] : (right?.split(' ')[2] ?? '').split(',').map((c) => c.replace('name=', ''));
-    const dir = fields[4] ?? '';
-    mounts.set(dir, { controllers, v2: type === 'cgroup2', dir, root: fields[3] ?? '/' });
+    const v2 = type === 'cgroup2';
+    const controllers = v2 ? ['v2'] : options.map((option) => option.replace('name=', ''));
+    mounts.set(point, { controllers, v2, dir: point, root });
   }
   return [...mounts.values()];
 }

@@ -6,10 +6,10 @@ import {
   lstatSync,
   openSync,
   readdirSync,
-  readFileSync,
   readlinkSync,
   readSync,
 } from 'node:fs';
+import { rawMountPoints } from '#adapters/host/mounts.ts';
 import { CHECK_EXAMPLES, type LiveFindings } from '#model/backup-checks.ts';
 import type { ChunkLoader } from '#ports/chunks.ts';
 import type { LiveRequest } from '#ports/data-trees.ts';
@@ -83,7 +83,7 @@ class Comparison {
   readonly #pace: (bytes: number) => void;
   readonly #remote: RemoteContent | undefined;
   readonly #buffer = Buffer.allocUnsafe(READ_BYTES);
-  readonly #mountPoints = mountPoints();
+  readonly #mountPoints = new Set(rawMountPoints());
   #since: number;
   #part = { name: '', path: '' };
   #index: Iterator<FileRows, undefined> = [].values();
@@ -296,11 +296,4 @@ function metadataDifference({ entry }: FileRows, stat: BigIntStats, directory: n
     xattrs.some((one, i) => i % 2 === 0 && key.equals(one) && Buffer.compare(value, xattrs[i + 1] as Uint8Array) === 0);
   const hasAll = xattrsOf(directory, name, isKeptXattr).every((x) => isSaved(Buffer.from(x.name, 'latin1'), x.value));
   return hasAll ? '' : 'has different extended attributes';
-}
-
-export function mountPoints(): ReadonlySet<string> {
-  const unescaped = (path: string): string =>
-    path.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
-  const lines = readFileSync('/proc/self/mountinfo', 'latin1').split('\n');
-  return new Set(lines.map((line) => unescaped(line.split(' ')[4] ?? '')));
 }

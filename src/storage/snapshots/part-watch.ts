@@ -1,4 +1,5 @@
-import { readFileSync, readlinkSync, statfsSync } from 'node:fs';
+import { readlinkSync, statfsSync } from 'node:fs';
+import { rawMountPoints } from '#adapters/host/mounts.ts';
 import { closing } from './closing.ts';
 import { Directories } from './directories.ts';
 import {
@@ -224,14 +225,9 @@ export const escapesEvents = (name: string, { kind, links, mode }: FileStat): bo
 /** True for a directory on a local file system with nothing mounted inside it. */
 function isWatchable(directory: number): boolean {
   const self = `/proc/self/fd/${directory}`;
-  const path = readlinkSync(self, 'latin1').replace(
-    /[ \t\n\\]/g,
-    (c) => `\\${c.charCodeAt(0).toString(8).padStart(3, '0')}`,
-  );
-  const MOUNT_POINT = 4;
-  const mounts = readFileSync('/proc/self/mountinfo', 'latin1').split('\n');
+  const path = readlinkSync(self, 'latin1');
   return (
     LOCAL_FILE_SYSTEMS.includes(statfsSync(self).type >>> 0) &&
-    !mounts.some((line) => line.split(' ')[MOUNT_POINT]?.startsWith(`${path}/`))
+    !rawMountPoints().some((point) => point.startsWith(`${path}/`))
   );
 }

@@ -4,7 +4,6 @@ import {
   mkdirSync,
   openSync,
   readdirSync,
-  readFileSync,
   rmdirSync,
   rmSync,
   symlinkSync,
@@ -13,6 +12,7 @@ import {
 } from 'node:fs';
 import { createRequire } from 'node:module';
 import { basename, join } from 'node:path';
+import { readMounts } from '#adapters/host/mounts.ts';
 import { readText } from '#adapters/host/sysfs.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { mustRun } from './command.ts';
@@ -110,7 +110,7 @@ export class LabDisks {
   /** A plain read-only remount is refused while files are open for writing. */
   async makeReadOnly(host: number): Promise<void> {
     for (const { mountPoint } of this.disks(host)) {
-      const device = mounts().find(({ target }) => target === mountPoint)?.source;
+      const device = readMounts().find(({ point }) => point === mountPoint)?.source;
       if (!device?.startsWith('/dev/loop')) throw new HostLabError('failed', `${mountPoint} is not mounted`);
       await run('mount', '-o', 'remount,errors=remount-ro', mountPoint);
       writeFileSync(join('/sys/fs/ext4', basename(device), 'trigger_fs_error'), 'injected fault');
@@ -168,7 +168,7 @@ export class LabDisks {
 /** Unmounts and detaches the disks of one host or of all, also those that an earlier run left in another directory. */
 export async function removeDisks(prefix: string, host?: number): Promise<void> {
   const ours = new RegExp(`^taskorg-${prefix}-${host ?? '\\d+'}-disk2?\\.img$`);
-  for (const { source, target } of mounts()) if (ours.test(source)) await unmount(target);
+  for (const { source, point } of readMounts()) if (ours.test(source)) await unmount(point);
   const loops = loopDevices().filter((loop) => ours.test(loop.name));
   // Somebody may still have a file open. The kernel then detaches the device when it is closed.
   await Promise.all(loops.map((loop) => detach(loop)));
@@ -188,9 +188,9 @@ export async function attach(image: string): Promise<string> {
 }
 
 async function detach(loop: LoopDevice): Promise<void> {
-  const targets = mounts().filter(({ source }) => source === loop.device);
+  const targets = readMounts().filter(({ source }) => source === loop.device);
   if (loopAttribute(loop.device, 'loop/autoclear') === '0') await run('losetup', '--detach', loop.device);
-  for (const { target } of targets) await unmount(target);
+  for (const { point } of targets) await unmount(point);
 }
 
 /** Resolves when the old file system is gone from the kernel: two at once on one image would damage it. */
@@ -224,13 +224,3 @@ export function loopDevices(): LoopDevice[] {
 /** Empty when the device is not attached. */
 const loopAttribute = (device: string, attribute: string): string =>
   readText(join('/sys/block', basename(device), attribute), 'utf8') ?? '';
-
-/** The lab's paths contain no spaces, so nothing in them is escaped. */
-function mounts(): { readonly source: string; readonly target: string }[] {
-  return readFileSync('/proc/self/mounts', 'utf8')
-    .split('\n')
-    .map((line) => {
-      const [source = '', target = ''] = line.split(' ');
-      return { source, target };
-    });
-}

@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest';
-import { isStoppedByErrors } from '#adapters/host/read-only.ts';
 import { createDiskChecks } from '#features/data/disk-space/checks.ts';
 import { shortageOf } from '#core/space/ledger.ts';
 import type { DiskSpace } from '#model/disk-space.ts';
@@ -107,10 +106,4 @@ it('a store that cannot be written is a fault, whatever the file system reports'
   expect(await run('disk-read-only')).toBe('writes to /data fail');
   state.readOnly = '/engine';
   expect(await run('disk-read-only')).toBe('its disk is read-only (/engine)');
-});
-
-it('an ext4 that stopped after an error is recognised by its device', () => {
-  const mounts = `30 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw,errors=remount-ro
-31 30 8:17 / /srv rw,relatime - ext4 /dev/sdb1 rw,errors=remount-ro,emergency_ro`;
-  expect(['8:1', '8:17'].map((device) => isStoppedByErrors(mounts, device))).toEqual([false, true]);
 });

@@ -1,13 +1,12 @@
 import { lstat, mkdir, readdir, realpath, rm } from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
 import type Docker from 'dockerode';
-import { liveMounts } from '#adapters/host/mounts.ts';
+import { liveMounts, readMounts } from '#adapters/host/mounts.ts';
 import { imageVolumeAt } from '#model/data-paths.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { cleanPath } from '#model/task-container.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
-import { mountPoints } from '#storage/snapshots/live-comparison.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { hasContent, type PlannedCopy, refusalFor, unmounted } from './plan.ts';
 import type { Copy } from './schemas.ts';
@@ -80,8 +79,8 @@ export async function placeOfVolume(
 export async function arrange(places: readonly Place[], kept: readonly string[], timestamp: string): Promise<Copy[]> {
   // A live folder at a destination is unmounted before the files are put in place.
   const live = liveMounts().filter((point) => places.some(({ destination }) => destination === point));
-  const mounts = [...mountPoints()]
-    .map((path) => Buffer.from(path, 'latin1').toString())
+  const mounts = readMounts()
+    .map(({ point }) => point)
     .filter((point) => !live.includes(point));
   const stagings = new Map<string, string>();
   const copies: Omit<Copy, 'keep'>[] = [];

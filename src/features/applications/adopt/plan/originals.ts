@@ -1,7 +1,7 @@
 import { nameBeforeAdoption } from '#adapters/docker/container-naming.ts';
+import { rawMountPoints } from '#adapters/host/mounts.ts';
 import { ignoreEnoent } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
-import { mountPoints } from '#storage/snapshots/live-comparison.ts';
 import { mayHangAt } from '#features/applications/host-access/client.ts';
 import { hasChangedSince } from '#features/data/project-volumes/client.ts';
 import { writeOriginals } from '../originals/record.ts';
@@ -31,7 +31,7 @@ export async function reasonToKeep(
   { path, dockerVolume, copiedAt }: Pick<OriginalsList['items'][number], 'path' | 'dockerVolume' | 'copiedAt'>,
   others: readonly OtherUser[],
   own: readonly PathUse[],
-  mounts: Iterable<string> = mountPoints(),
+  mounts: Iterable<string> = rawMountPoints(),
 ): Promise<string | undefined> {
   if (mayHangAt(path)) return 'it is on a share or a FUSE file system, which other machines may use';
   const realPath = await realPathOf(path);

@@ -4,7 +4,7 @@ import type Docker from 'dockerode';
 import { demultiplex } from '#adapters/docker/demux.ts';
 import { dockerClient } from '#adapters/docker/docker-client.ts';
 import { EngineApi } from '#adapters/docker/engine-api.ts';
-import { cgroupMounts, cgroupsOf, directoryOf } from '#adapters/process/cgroup-fs.ts';
+import { enclosingCgroups } from '#adapters/process/enclosing-cgroups.ts';
 import { cgroupUsage } from '#adapters/process/replica-cgroup.ts';
 import type { LogChunk } from '#ports/runtime.ts';
 import { NOBODY } from '../bubblewrap.ts';
@@ -60,13 +60,8 @@ function containerOptions(owner: string, image: Docker.ImageInspectInfo, phase: 
 }
 
 /** Empty when the engine runs on another kernel or in another PID namespace. */
-function cgroupDirs({ Id, State }: Docker.ContainerInspectInfo): string[] {
-  const groups = cgroupsOf(State.Pid);
-  return cgroupMounts().flatMap((mount) => {
-    const group = mount.controllers.map((name) => groups?.get(name)).find((path) => path?.includes(Id));
-    return (group && directoryOf(mount, group)) || [];
-  });
-}
+const cgroupDirs = ({ Id, State }: Docker.ContainerInspectInfo): string[] =>
+  enclosingCgroups(State.Pid, Id).map(({ dir }) => dir);
 
 interface Exec {
   readonly script: string;

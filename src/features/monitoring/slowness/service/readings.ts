@@ -1,4 +1,5 @@
-import { cgroupDirsOf, readStarvation } from '#adapters/host/starvation.ts';
+import { readStarvation } from '#adapters/host/starvation.ts';
+import { enclosingCgroups } from '#adapters/process/enclosing-cgroups.ts';
 import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaId } from '#core/reconcile/types.ts';
 import { groupOwner } from '#core/state/groups.ts';
@@ -24,7 +25,7 @@ async function starvationOf(
 ): Promise<Starvation | undefined> {
   const container = await runtime.access?.(replicaId, signal);
   const pid = container ? await container.pid(signal) : Number(handle.replace('pid:', ''));
-  const dirs = pid ? cgroupDirsOf(pid, container ? handle : replicaId) : [];
+  const dirs = pid ? enclosingCgroups(pid, container ? handle : replicaId).map(({ dir }) => dir) : [];
   return dirs.length === 0 ? undefined : await readStarvation(dirs);
 }
 
