@@ -1,6 +1,7 @@
 import type { TSchema } from 'typebox';
 import { type Document, isCollection, isMap, isScalar, isSeq, LineCounter } from 'yaml';
 import type { FieldIssue } from './errors.ts';
+import { plainText } from './plain-text.ts';
 import { coerceValue, MAX_DEPTH } from './schema-coerce.ts';
 import { parseBounded, syntaxMessage, YamlInputError, YamlValueReader } from './yaml-bounded.ts';
 
@@ -75,7 +76,7 @@ export function readSingleSource(
 export function readSource(source: string, { file, format, schema, tags, keepsLines }: SourceOptions): SourceResult {
   if (source.length > MAX_SOURCE_CHARS)
     return failure(file, [{ line: 1, column: 1, message: `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB` }]);
-  const text = source.replace(/^\ufeff/, '');
+  const text = plainText(source);
   if (format === 'json') {
     try {
       JSON.parse(text);

@@ -1,4 +1,5 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
+import { decodeValidText } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { checkJsonShape } from '#model/json-shape.ts';
@@ -21,8 +22,13 @@ const MIN_BODY_BYTES = 128 * 1024;
 /** Fastify's JSON parser with limits on the shape. In task documents numbers keep their spelling, for the fields that are text. */
 export function registerJsonParser(app: FastifyInstance): void {
   const parse = app.getDefaultJsonParser('error', 'error');
-  app.addContentTypeParser<string>('application/json', { parseAs: 'string' }, (request, body, done) => {
-    const text = body.replace(/^\ufeff+/, '');
+  app.addContentTypeParser<Buffer>('application/json', { parseAs: 'buffer' }, (request, body, done) => {
+    let text: string;
+    try {
+      text = decodeValidText(body, 'body');
+    } catch (error) {
+      return done(error as Error);
+    }
     const { schema, config } = request.routeOptions;
     const [isLarge, isDocument] = [text.length > LIMITS.rpcFrameBytes, isDocumentBody(schema?.body)];
     if (isLarge && config.parseLarge)

@@ -38,7 +38,7 @@ export async function readClusterKey(path: string): Promise<ClusterKey> {
     const stat = statSync(path);
     if (!stat.isFile() || stat.size > MAX_KEY_BYTES)
       throw new Error(`expected a file of at most ${MAX_KEY_BYTES} bytes`);
-    // Copies of one key may differ by a byte order mark or line endings.
+    // A key may be any bytes, so it is not decoded. An editor may still have added a byte order mark or changed the line endings.
     secret = readFileSync(path, 'latin1').replace(/^\xef\xbb\xbf/, '');
     const tooShort = secret.trim().length < MIN_KEY_BYTES;
     if (tooShort) throw new Error(`expected at least ${MIN_KEY_BYTES} characters`);

@@ -5,6 +5,7 @@ import type { ApiClient } from '#client/api-client.ts';
 import { sameValue } from '#core/state/stable.ts';
 import { formatTime } from '#model/dates.ts';
 import { ignoreNotFound } from '#model/errors.ts';
+import { plainText } from '#model/plain-text.ts';
 import { printWarnings } from '#terminal/output.ts';
 import { ignoreUnavailable } from '#features/data/project-volumes/client.ts';
 import type { MountPlan } from '#features/data/project-volumes/document.ts';
@@ -34,7 +35,7 @@ export const regularFile = (path: string): Buffer | undefined => {
 /** Returns the text with its original line endings and byte order mark, which the loader has removed. */
 function asWritten(path: string, text: string): string {
   const raw = regularFile(path)?.toString();
-  return raw?.replace(/^\ufeff/, '').replace(/\r\n?/g, '\n') === text ? raw : text;
+  return raw !== undefined && plainText(raw) === text ? raw : text;
 }
 
 /** Builds the project to store. `values` has the secrets and configs read so far, since a pipe can be read only once. */
@@ -95,7 +96,7 @@ export function captureProject(
 const textsOf = ({ files }: StoredProject) => Object.fromEntries(files.map(({ path, text }) => [path, text]));
 
 const composeTextsOf = ({ files }: StoredProject): string[] =>
-  files.flatMap(({ role, text }) => (role === 'compose' ? text.replace(/\r\n?/g, '\n') : []));
+  files.flatMap(({ role, text }) => (role === 'compose' ? plainText(text) : []));
 
 /** Names the files of variables and the variables that the cluster has and `local` lacks, as a fresh clone lacks its `.env`. */
 export async function lostValues(client: ApiClient, project: Project, local: StoredProject): Promise<string[]> {

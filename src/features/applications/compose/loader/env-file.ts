@@ -1,3 +1,4 @@
+import { plainText } from '#model/plain-text.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import { interpolate, type Scope, ValueError, type Variables } from './interpolate.ts';
 
@@ -24,7 +25,7 @@ export function parseEnvFile(
   diagnostics: Diagnostics,
 ): Map<string, string> {
   const variables = new Map<string, string>();
-  const lines = file.text.split('\n').entries();
+  const lines = plainText(file.text).split('\n').entries();
   for (const [index, line] of lines) {
     if (/^\s*(#|$)/.test(line)) continue;
     const where = diagnostics.at(file.path, () => index + 1);

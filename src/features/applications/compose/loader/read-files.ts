@@ -58,7 +58,7 @@ export class ProjectReader {
     if (text === undefined && requiredBy)
       this.diagnostics.error(requiredBy, `there is no file ${this.diagnostics.fileName(path)}`);
     this.diagnostics.spend(1000 + (text?.length ?? 0));
-    return (text ?? '').replace(/^\ufeff/, '').replace(/\r\n?/g, '\n');
+    return text ?? '';
   }
 
   envFile(path: string, outer: Variables, requiredBy: Location | undefined, raw = false): Variables {

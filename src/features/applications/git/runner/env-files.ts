@@ -1,3 +1,4 @@
+import { plainText } from '#model/plain-text.ts';
 import { Diagnostics, parseEnvFile, unlessInvalid } from '#features/applications/compose/document.ts';
 
 // A file of variables may be partly in git and partly in the cluster. The stored file then has the cluster's part first.
@@ -8,11 +9,7 @@ const MARKER = '# The lines above are only in the cluster. The lines below come 
 export function variablesIn(text: string): Map<string, string> | undefined {
   return unlessInvalid(() => {
     const diagnostics = new Diagnostics('/');
-    const variables = parseEnvFile(
-      { path: '/', text: text.replace(/^\ufeff/, '').replace(/\r\n?/g, '\n') },
-      new Map(),
-      diagnostics,
-    );
+    const variables = parseEnvFile({ path: '/', text }, new Map(), diagnostics);
     diagnostics.throwErrors();
     return variables;
   });
@@ -27,7 +24,7 @@ export const partFromGit = (stored: string): string => stored.split(MARKER).at(-
 function assignmentsIn(text: string): { name: string; text: string }[] {
   const assignments: { name: string; text: string }[] = [];
   let open = '';
-  for (const line of text.replace(/^\ufeff/, '').split(/\r\n?|\n/)) {
+  for (const line of plainText(text).split('\n')) {
     open += `${line}\n`;
     const names = namesIn(open);
     if (names === undefined) continue;

@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto';
 import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path';
-import { decodeTextFile } from '#adapters/host/text-file.ts';
+import { decodeText, decodeTextFile } from '#adapters/host/text-file.ts';
 import { ApiClient } from '#client/api-client.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
@@ -166,7 +166,7 @@ export class GitProject {
     const envFiles = present(inFolder(kept.envFiles.filter((name) => name !== DEFAULTS_FILE)));
     const inGit = (envFiles.length > 0 ? envFiles : inFolder(['.env']))
       .filter((path) => isWithin(path, this.#checkout.root))
-      .flatMap((path) => namesIn(this.#fromGit(path)?.toString() ?? '') ?? []);
+      .flatMap((path) => namesIn(decodeText(this.#fromGit(path) ?? Buffer.alloc(0))) ?? []);
     // Variables of the shell would win over the files.
     const environment = Object.fromEntries(Object.entries(kept.variables).filter(([name]) => !inGit.includes(name)));
     return {

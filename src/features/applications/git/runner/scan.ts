@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { decodeText } from '#adapters/host/text-file.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import { mayPass } from '../errors.ts';
@@ -18,7 +19,7 @@ const hasUsualName = (path: string): boolean => COMPOSE_FILE_NAMES.some((name) =
 const looksLikeStack = ({ path, mode }: Entry): boolean =>
   /(?<!\.override)\.ya?ml$/.test(path) &&
   mode.startsWith('100') &&
-  /^(\ufeff?(services|include)|\s*\{?\s*"(services|include)")\s*:/m.test(readFileSync(path, 'utf8'));
+  /^(services|include|\s*\{?\s*"(services|include)")\s*:/m.test(decodeText(readFileSync(path)));
 
 /** Names the pattern that would find the most stacks. Files count only if no folder has a Compose file of the usual name. */
 function adviceFor(checkout: Checkout, folders: readonly string[]): string {

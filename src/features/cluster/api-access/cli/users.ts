@@ -23,16 +23,11 @@ const DEVICE_COLUMNS: Column<DeviceView>[] = [
 const STDIN_FLAG = ['--password-stdin', 'read the password from standard input'] as const;
 type Options = { readonly role?: string; readonly passwordStdin?: boolean };
 
-/** Drops the empty lines that an editor adds. `readInput` accepts a wrong encoding after a `#`, which it takes for a comment. */
-function decodePassword(text: string): string {
-  if (!text.includes('\ufffd')) return text.replace(/\n\s*$/, '');
-  throw new TaskOrgError('invalid_input', 'the password is not valid UTF-8 text; save its file as UTF-8');
-}
-
 async function readPassword(client: ApiClient, { passwordStdin }: Options): Promise<string> {
   // Fails before anything is typed or sent. Over the network it needs a token, for which the client insists on TLS.
   await client.get('/v1/users');
-  if (passwordStdin) return decodePassword(await readInput('-'));
+  // An editor may have added empty lines.
+  if (passwordStdin) return (await readInput('-')).replace(/\n\s*$/, '');
   if (!process.stdin.isTTY)
     throw new TaskOrgError('invalid_input', 'there is no terminal to ask for a password', {
       hint: 'add --password-stdin',

@@ -13,7 +13,7 @@ export class UnusableSecret extends Error {}
 function textOf(state: ClusterState, dataKeys: readonly Uint8Array[], name: string): string {
   if (!hasSecret(state, 'secret', name))
     throw new UnusableSecret(`there is no secret ${name}; create it with task-org secret create ${name} FILE`);
-  return decodeText(secretValue(state, dataKeys, 'secret', name)).replace(/\r\n?/g, '\n');
+  return decodeText(secretValue(state, dataKeys, 'secret', name));
 }
 
 /** Returns lego's environment variables. */

@@ -1,5 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
+import { decodeText } from '#adapters/host/text-file.ts';
 import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { clientAction, examples, forEachName, formatOption, listOptions } from '#terminal/command.ts';
@@ -10,7 +11,7 @@ const PATH = '/v1/domains/certificates';
 
 // The path is not quoted: it may be the key itself, given by mistake.
 const read = (what: string, file: string): Promise<string> =>
-  readFile(file, 'utf8').catch(({ code }: NodeJS.ErrnoException) => {
+  readFile(file).then(decodeText, ({ code }: NodeJS.ErrnoException) => {
     throw new TaskOrgError('invalid_input', `cannot read the ${what} file (${code})`, {
       hint: 'give the path of a PEM file',
     });

@@ -1,5 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
+import { decodeText } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { bareAddress } from '#model/typed-values.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
@@ -11,7 +12,7 @@ const PATH = '/v1/domains/settings';
 type Options = Omit<DomainSettings, 'trustedProxies'> & { format: string; trustedProxies?: string };
 
 const readRoot = (file: string): Promise<string> =>
-  readFile(file, 'utf8').catch(({ code }: NodeJS.ErrnoException) => {
+  readFile(file).then(decodeText, ({ code }: NodeJS.ErrnoException) => {
     throw new TaskOrgError('invalid_input', `--acme-root: cannot read ${file} (${code})`);
   });
 
