@@ -129,6 +129,14 @@ describe('the API', () => {
   });
 });
 
+it('reads a JSON body with a byte order mark, and refuses one that is not UTF-8', async () => {
+  const call = await start();
+  const send = (bytes: Buffer) => call(PREVIEW, bytes, { 'content-type': 'application/json' });
+  const text = JSON.stringify(preview([['café', FILE]]));
+  expect(await send(Buffer.from(`\ufeff${text}\r\n`))).toMatch(/^400.*is not the volume of a relative bind/);
+  expect(await send(Buffer.from(text, 'latin1'))).toMatch(/^400.*body:1 is not valid UTF-8/);
+});
+
 it('counts nothing inside the strings of JSON', () => {
   const text = JSON.stringify(['\\', '"[,{:'.repeat(100), '\\"']);
   expect(() => checkJsonShape(text, 4)).not.toThrow();
