@@ -1,5 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { decodeText, expandHome } from '#adapters/host/text-file.ts';
+import { expandHome } from '#adapters/host/text-file.ts';
+import { decodeText } from '#model/plain-text.ts';
 
 // A join token lets a machine in. What stands on a command line every user of the machine can read (ps), for as long as the
 // process lives; so the peer's program takes the token off its own and hands it to the agent in the environment, which only

@@ -1,8 +1,8 @@
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { decodeText } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { decodeText } from '#model/plain-text.ts';
 
 /** A saved connection to a cluster. `ca` is in PEM. */
 export interface Context {

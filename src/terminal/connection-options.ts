@@ -3,9 +3,9 @@ import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import type { Command } from 'commander';
-import { decodeText } from '#adapters/host/text-file.ts';
 import { tryProgram } from '#adapters/process/run-program.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { decodeText } from '#model/plain-text.ts';
 import {
   checkConnection,
   isStoreUrl,

@@ -2,7 +2,7 @@ import { closeSync, existsSync, openSync, readSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { TaskOrgError } from '#model/errors.ts';
-import { plainText } from '#model/plain-text.ts';
+import { decodeValidText } from '#model/plain-text.ts';
 import { readUpTo } from '#model/read-up-to.ts';
 
 // Files that people write: bounded in size, and in UTF-8 or (with a byte order mark, as Windows saves them) UTF-16.
@@ -54,31 +54,6 @@ export const inputName = (path: string): string => (path === '-' ? 'standard inp
 /** A file, or standard input for `-`. */
 export const readInput = async (path: string): Promise<string> =>
   path === '-' ? readTextStream(process.stdin, inputName(path)) : readTextFile(path);
-
-function decoderFor(bytes: Buffer, fatal: boolean): InstanceType<typeof TextDecoder> {
-  const mark = bytes.toString('hex', 0, 2);
-  return new TextDecoder(mark === 'fffe' ? 'utf-16le' : mark === 'feff' ? 'utf-16be' : 'utf-8', { fatal });
-}
-
-/** Returns plain text, with U+FFFD for invalid bytes. It is for stored values, and for keys and tokens, which have their own checks. */
-export const decodeText = (bytes: Buffer): string => plainText(decoderFor(bytes, false).decode(bytes));
-
-/** Returns plain text. Throws invalid_input with `name` and the line if the bytes are not text. */
-export function decodeValidText(bytes: Buffer, name: string): string {
-  const invalidAt = (character: string): TaskOrgError => {
-    const line = decodeText(bytes).split(character, 1).join().split('\n').length;
-    return new TaskOrgError('invalid_input', `${name}:${line} is not valid UTF-8 text; save the file as UTF-8`);
-  };
-  let text: string;
-  try {
-    text = decoderFor(bytes, true).decode(bytes);
-  } catch {
-    throw invalidAt('\ufffd');
-  }
-  // UTF-16 without a byte order mark is valid UTF-8, with a NUL beside each ASCII character.
-  if (text.includes('\0')) throw invalidAt('\0');
-  return plainText(text);
-}
 
 /** Decodes a text file as `readTextFile` does. `name` is for the error. */
 export function decodeTextFile(bytes: Buffer, name: string): string {

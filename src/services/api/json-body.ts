@@ -1,9 +1,9 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
-import { decodeValidText } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { checkJsonShape } from '#model/json-shape.ts';
 import { LIMITS } from '#model/limits.ts';
+import { decodeValidText } from '#model/plain-text.ts';
 import { parseJsonWithSource } from '#model/schema-coerce.ts';
 import { checkedBodies, isDocumentBody } from './openapi.ts';
 

@@ -6,9 +6,9 @@ const api = { driver: { propose, peer: { state: () => ({ cluster: { version: 14 
 const task = { command: ['true'], runtime: 'process' };
 
 test.each([
-  ['task', { tasks: [{ name: 'api', ...task, onUnhealthy: 'keep' }] }],
-  ['handler', { chain: { name: 'one', handlers: { only: { ...task, onUnhealthy: 'keep' } } } }],
-])('an architecture whose %s has a field that 0.8.0 lacks is refused before it is encrypted', async (_, more) => {
+  ['task', { tasks: [{ name: 'api', ...task, stopGrace: '3d' }] }],
+  ['handler', { chain: { name: 'one', handlers: { only: { ...task, stopGrace: '3d' } } } }],
+])('an architecture whose %s has a value that 0.8.0 cannot read is refused before it is encrypted', async (_, more) => {
   await expect(add(api, { name: 'one', ...more })).rejects.toThrow(
     /^architecture one: '\S+' is not supported at cluster version 14/,
   );

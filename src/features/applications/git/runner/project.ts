@@ -1,10 +1,11 @@
 import { hash } from 'node:crypto';
 import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path';
-import { decodeText, decodeTextFile } from '#adapters/host/text-file.ts';
+import { decodeTextFile } from '#adapters/host/text-file.ts';
 import { ApiClient } from '#client/api-client.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
 import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
+import { decodeText } from '#model/plain-text.ts';
 import { SCHEDULED_HEADER } from '#model/wire.ts';
 import { type LoadOptions, loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import type { ProjectView } from '#features/applications/compose/schemas.ts';

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { decodeText } from '#adapters/host/text-file.ts';
 import { COMPOSE_FILE_NAMES } from '#model/compose-file-names.ts';
+import { decodeText } from '#model/plain-text.ts';
 import { loadProjectTools } from '#features/applications/compose/client.ts';
 import { mayPass } from '../errors.ts';
 import { type FoundStack, fitted, GIT_LIMITS } from '../model.ts';

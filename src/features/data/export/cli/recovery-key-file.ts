@@ -1,6 +1,6 @@
 import { readFile, writeFile } from 'node:fs/promises';
-import { decodeText } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { decodeText } from '#model/plain-text.ts';
 import { formatRecoveryKey, parseRecoveryKey } from '../recovery-key.ts';
 
 /** Undefined if the file does not exist. Throws invalid_input if it is unreadable or holds no key. */

@@ -1,6 +1,6 @@
 import { parseEnv } from 'node:util';
-import { decodeText } from '#adapters/host/text-file.ts';
 import type { ClusterState } from '#core/state/types.ts';
+import { decodeText } from '#model/plain-text.ts';
 import { MAX_ISSUES } from '#model/schema-check.ts';
 import { hasSecret } from '#features/applications/secrets/model.ts';
 import { secretValue } from '#features/applications/secrets/service.ts';

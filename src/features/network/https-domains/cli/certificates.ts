@@ -1,8 +1,8 @@
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
-import { decodeText } from '#adapters/host/text-file.ts';
 import { formatTime } from '#model/dates.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { decodeText } from '#model/plain-text.ts';
 import { clientAction, examples, forEachName, formatOption, listOptions } from '#terminal/command.ts';
 import { type Listing, type ListOptions, note, print, printList } from '#terminal/output.ts';
 import type { CertificateView } from '../schemas.ts';

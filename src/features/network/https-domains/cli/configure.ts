@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
-import { decodeText } from '#adapters/host/text-file.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import { decodeText } from '#model/plain-text.ts';
 import { bareAddress } from '#model/typed-values.ts';
 import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { print, printWarnings } from '#terminal/output.ts';
