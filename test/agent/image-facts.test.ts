@@ -48,10 +48,8 @@ it('lists again after a change during a listing, and keeps the last list when th
 it('fits the list for another peer into its limits, with the images in use', () => {
   const image = (references: string[]) => ({ id: `sha256:${'0'.repeat(64)}`, sizeBytes: 1, references });
   const images = [image(many(600)), ...many(20_000, 'other').map((tag) => image([tag])), image(['task:1'])];
-  for (const maxEntries of [1024, 8192]) {
-    const list = fitList(images, new Set(['task:1']), maxEntries);
-    expect(list.slice(0, 4).map(({ references }) => references.length)).toEqual([1, 256, 256, 88]);
-    expect(list.length).toBeLessThanOrEqual(maxEntries);
-    expect(encode(list).length).toBeLessThan(LIMITS.rpcFrameBytes);
-  }
+  const list = fitList(images, new Set(['task:1']));
+  expect(list.slice(0, 4).map(({ references }) => references.length)).toEqual([1, 256, 256, 88]);
+  expect(list.length).toBeLessThanOrEqual(8192);
+  expect(encode(list).length).toBeLessThan(LIMITS.rpcFrameBytes);
 });

@@ -91,7 +91,7 @@ const Edit = Closed({
 
 export const RevisionList = Type.Object({
   items: Type.Array(StackRevision),
-  keepsFiles: Type.Boolean({ description: 'false until every machine is upgraded' }),
+  keepsFiles: Type.Boolean({ description: 'always true' }),
   edit: Type.Optional(Type.Object({ revision: Whole(), at: Whole(), by: Type.String() })),
 });
 export type RevisionList = Static<typeof RevisionList>;

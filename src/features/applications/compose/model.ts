@@ -54,9 +54,9 @@ const StackRecord = Closed({
   dataOwners: Type.Array(StackName, { maxItems: STACK_LIMITS.dataOwners }),
   /** By volume: the task that a deployment last moved it to. Other tasks' backups may have outdated copies. */
   volumeHolders: Type.Optional(Type.Record(StackName, StackName, { maxProperties: STACK_LIMITS.movedVolumes })),
-  /** The log index at which the data of one of those holders was last deleted. Since version 14. */
+  /** The log index at which the data of one of those holders was last deleted. */
   holderDeletedAt: Type.Optional(Whole()),
-  /** Its first deployment could already enforce fixed addresses and internal networks. Since version 11. */
+  /** Its first deployment could already enforce fixed addresses and internal networks. */
   enforcesNetworks: Type.Optional(Type.Literal(true)),
 });
 export type StackRecord = Static<typeof StackRecord>;
@@ -131,7 +131,7 @@ export const StackNetwork = Type.Object({
   icc: Type.Optional(Type.Literal(false, { description: 'its members do not reach each other' })),
   masquerade: Type.Optional(Type.Literal(false, { description: 'it gives no way out' })),
   obstacle: Type.Optional(
-    Type.Enum(['deployed', 'earlier-release', 'no-service-network', 'strategy'], {
+    Type.Enum(['deployed', 'no-service-network', 'strategy'], {
       description: 'why up ignores its fixed addresses and refuses internal; deployed: the stack runs without them',
     }),
   ),

@@ -5,7 +5,6 @@ import { defineCommand, defineRecord } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { compareGeneration } from '#model/generation.ts';
 import { Closed, GenerationSchema, TaskIdSchema, Whole } from '#model/record-schemas.ts';
 import { derivedHostname, usesSlotHostname } from '#model/slot-hostname.ts';
@@ -13,8 +12,7 @@ import type { TaskSpec } from '#model/task-spec.ts';
 
 // The host name of a slot. README.md has the rules.
 
-/** Before it, other peers could neither resolve a slot's host name nor give it to the next container. */
-export const HOSTNAMES_VERSION = 10;
+const HOSTNAMES_VERSION = 10;
 
 const Hostname = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,63}$' });
 
@@ -27,7 +25,7 @@ export const keptHostnames = defineRecord({
 
 /** Undefined if the task sets its own, or the engine chooses it. */
 export function slotHostname(state: ClusterState, spec: TaskSpec, slot: number): string | undefined {
-  if (!clusterSupports(state, HOSTNAMES_VERSION) || !usesSlotHostname(spec)) return undefined;
+  if (!usesSlotHostname(spec)) return undefined;
   const id = dataSetOf(spec.name, slot);
   return keptHostnames.get(state, id)?.hostname ?? derivedHostname(id);
 }

@@ -7,19 +7,11 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { readUpTo } from '#model/read-up-to.ts';
 import { checker } from '#model/record-schemas.ts';
 import type { ByteStream } from '#ports/transport.ts';
-import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { ApiContext } from '#services/api/context.ts';
 import { findTaskOrContainer } from '#services/api/find-task.ts';
 import { bytesOf, fields, flag, route, type Routes, TaskParam } from '#services/api/openapi.ts';
 import { streamOf, TAR_TYPE, whileWaited } from '#services/api/streaming.ts';
-import {
-  type AccessRequest,
-  CONTAINER_ACCESS_SINCE,
-  ContainerPath,
-  METHOD_ACCESS,
-  PathView,
-  ProcessesView,
-  WrittenView,
-} from './schemas.ts';
+import { type AccessRequest, ContainerPath, METHOD_ACCESS, PathView, ProcessesView, WrittenView } from './schemas.ts';
 
 const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
 const checkPath = checker(PathView);
@@ -108,7 +100,6 @@ async function openAccess(
     throw new TaskOrgError('refused', `${task.spec.name} is a process, not a container`, {
       hint: 'task-org exec runs tar or ps beside it',
     });
-  expectVersion(api, CONTAINER_ACCESS_SINCE, "reaching a container's files and processes");
   if (action === 'write') expectOpenToClients(peer.state(), task.spec);
   const { slot = 0, path = '/', asUser = false } = request.query;
   const { node, replicaId } = api.remote.expectReplica(task, slot);

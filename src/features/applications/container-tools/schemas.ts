@@ -1,7 +1,5 @@
 import { type Static, Type } from 'typebox';
 
-/** The records version from which every peer serves these requests. */
-export const CONTAINER_ACCESS_SINCE = 9;
 export const METHOD_ACCESS = 'container.access';
 export const MAX_PROCESSES = 10_000;
 

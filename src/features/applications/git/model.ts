@@ -5,10 +5,6 @@ import { StackName } from '#features/applications/compose/model.ts';
 import { Commit, Precautions, Schedule, Timing } from '#features/applications/stack-updates/model.ts';
 
 export const GIT_VERSION = 13;
-/** Of grants, a repository's variables, and stacks whose names repeat. */
-export const GRANTS_VERSION = 14;
-/** First records version in which adopted folders get git's files, and a link has `formerDirectory`. */
-export const DELIVERY_VERSION = 14;
 /** In the data directory. */
 export const CLONES_DIRECTORY = 'git-clones';
 export const GIT_LIMITS = {
@@ -43,7 +39,6 @@ export const Policy = Closed({
   ...Type.Partial(Timing).properties,
   approval: Type.Optional(Type.Boolean({ description: 'each change waits for a person' })),
   window: Type.Optional(Null(Closed(Type.Pick(Schedule, ['cron', 'timezone', 'windowMs']).properties))),
-  /** Since version 14. */
   try: Precautions.properties.try,
 });
 export type Policy = Static<typeof Policy>;
@@ -66,7 +61,7 @@ export const EnvFile = Closed({
   ),
 });
 
-/** What a repository's stacks need and git lacks. An env file's key is absolute, or relative to the repository's top. Since version 14. */
+/** What a repository's stacks need and git lacks. An env file's key is absolute, or relative to the repository's top. */
 export const Environment = Closed({
   variables: Type.Optional(Type.Record(Type.String(), Type.String())),
   envFiles: Type.Optional(Type.Record(Type.String(), EnvFile)),
@@ -151,7 +146,7 @@ export const Access = Type.Array(Str(256), { maxItems: GIT_LIMITS.access });
 /** What commits may give a stack beyond the rights of a push. `scope-access.ts` of the API's access rules words the entries. */
 export const Grant = Closed({ access: Access, by: Str(64), at: Whole() });
 
-/** The name that the stack's files declare, if the stack has another because that one is not unique. Since version 14. */
+/** The name that the stack's files declare, if the stack has another because that one is not unique. */
 const SharedName = Type.Optional(StackName);
 
 /** Ties a stack to its folder in a repository. */
@@ -169,7 +164,7 @@ export const Link = Closed({
   attempt: Type.Optional(Attempt),
   /** The attempt before it, while that is still the one that a person could roll back. */
   earlierAttempt: Type.Optional(Attempt),
-  /** The latest inputs have met an obstacle outside git, first at `since`, and are tried again. Since version 14. */
+  /** The latest inputs have met an obstacle outside git, first at `since`, and are tried again. */
   retry: Type.Optional(Closed({ reason: Reason, since: Whole(), triedAt: Whole() })),
   /** The digests that have failed or were rolled back. */
   failed: Type.Array(Digest, { maxItems: GIT_LIMITS.failedDigests }),
@@ -181,7 +176,6 @@ export const Link = Closed({
   isClaimed: Type.Optional(Type.Literal(true)),
   isMissing: Type.Optional(Type.Literal(true)),
   policy: Type.Optional(Policy),
-  /** Since version 14. */
   grant: Type.Optional(Grant),
   sharedName: SharedName,
   /** It holds for the latest digest only. `answered` has digests of the questions that the person was shown. */

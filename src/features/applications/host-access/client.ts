@@ -1,5 +1,4 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { allowCommand, missingGrants, requiredGrants } from '#model/host-access.ts';
 import { preferringView } from '#model/task-socket-view.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -20,18 +19,8 @@ export interface AllowNeeds {
   }[];
 }
 
-/** Throws refused if the peer's release has no allow-list routes. */
-export async function readAllowLists(client: ApiClient): Promise<AllowListView[]> {
-  try {
-    return (await client.get<{ items: AllowListView[] }>('/v1/allow')).items;
-  } catch (cause) {
-    if (!hasCode(cause, 'not_found')) throw cause;
-    throw new TaskOrgError('refused', 'task-org allow needs this release on every machine', {
-      hint: 'until then, edit the setting allow in the file that task-org-peer --config names',
-      cause,
-    });
-  }
-}
+export const readAllowLists = async (client: ApiClient): Promise<AllowListView[]> =>
+  (await client.get<{ items: AllowListView[] }>('/v1/allow')).items;
 
 /** What the tasks of one stack need of the allow-lists, and which machines lack it. */
 export async function allowNeeds(
@@ -75,10 +64,7 @@ export async function changeAllowLists(
   request: AllowRequest,
 ): Promise<AllowResult> {
   const path = action === 'add' ? '/v1/allow' : '/v1/allow/remove';
-  return await client.json<AllowResult>('POST', path, request).catch(async (error: unknown) => {
-    if (hasCode(error, 'not_found')) await readAllowLists(client);
-    throw error;
-  });
+  return await client.json<AllowResult>('POST', path, request);
 }
 
 /** Grants the entries to a stack, on the peer's machine or on all that have not opted out. Returns warnings. */

@@ -1,7 +1,6 @@
 import type { FastifyRequest } from 'fastify';
 import {
   ALL_MACHINES,
-  GRANTS_VERSION,
   granteeId,
   granteeWithId,
   grantsIndex,
@@ -123,13 +122,6 @@ async function change(
   const stack = grantee?.kind === 'task' ? taskNamed(peer.state(), grantee.name)?.spec.stack : undefined;
   if (stack !== undefined && action === 'add')
     throw new TaskOrgError('invalid_input', `${grantee?.name} belongs to a stack`, { hint: `use --stack ${stack}` });
-  const file = own.file ?? 'a file that task-org-peer --config names';
-  expectVersion(
-    api,
-    GRANTS_VERSION,
-    'task-org allow',
-    `until then, use the setting allow; on this machine it is in ${file}`,
-  );
   if (grantee !== undefined) {
     const forEveryTask = allowCommand(
       entries,

@@ -1,7 +1,6 @@
 import { resolve } from 'node:path';
 import { pathReports } from '#core/master/host-paths.ts';
 import {
-  GRANTS_VERSION,
   grantedTo,
   granteeIn,
   granteeWithId,
@@ -13,9 +12,9 @@ import { sameValue } from '#core/state/stable.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { granteeOf, HOST_ACCESS_LIMITS, type HostAccess, missingGrants, requiredGrants } from '#model/host-access.ts';
-import { creationObstacle, HOST_PATHS_VERSION, isUnreported, localDataPaths, overlaps } from '#model/host-paths.ts';
+import { creationObstacle, isUnreported, localDataPaths, overlaps } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
-import { needsShare, SHARES_VERSION, type ShareReport } from '#model/shares.ts';
+import { needsShare, type ShareReport } from '#model/shares.ts';
 import type { Bind, Share } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { FeatureService } from '#services/feature-service.ts';
@@ -48,8 +47,8 @@ const MAX_NAMED_TASKS = 5;
 const SHARE_CHECK = { kind: 'share', everyMs: 5000, raiseAfterMs: 10_000 };
 
 export interface HostAccessService extends FeatureService {
-  /** Returns the host access for this machine's facts. Before version 11, returns undefined if the machine allows nothing. */
-  facts(): HostAccess | undefined;
+  /** Returns the host access for this machine's facts. */
+  facts(): HostAccess;
   /** Checks a spec as before any start. Returns it with its links resolved, its shares as binds, and the data directory covered. */
   provide(spec: TaskSpec): Promise<TaskSpec>;
 }
@@ -82,7 +81,6 @@ export function createHostAccessService(
     const specs = inScanOrder(peer.state().tasks.values());
     timer = undefined;
     isScanning = true;
-    const inDetail = clusterSupports(peer.state(), HOST_PATHS_VERSION);
     const index = grantsIndex(peer.state(), peer.self);
     const { errors, shares, ...detail } = await scanPaths(specs, allEntries(), {
       allowedTo,
@@ -91,8 +89,8 @@ export function createHostAccessService(
     const failing = [...(await ownMounts.review(assignedShares)), ...(await deadMounts.review())];
     shareReports = [...failing, ...shares].slice(0, HOST_ACCESS_LIMITS.paths);
     const next = {
-      ...(inDetail ? detail : { paths: detail.paths }),
-      ...(shareReports.length > 0 && clusterSupports(peer.state(), SHARES_VERSION) && { shares: shareReports }),
+      ...detail,
+      ...(shareReports.length > 0 && { shares: shareReports }),
       ...(index > 0 && { grantsIndex: index }),
     };
     unreadable = errors.slice(0, 1);
@@ -126,11 +124,9 @@ export function createHostAccessService(
     if (!isScanning) void scan();
   }
 
-  function facts(): HostAccess | undefined {
+  function facts(): HostAccess {
     // The allow-list is reported before the first scan, so that a task submitted right after the peer's start is not refused.
-    const access = { allow: allowList.configured(), ...found };
-    if (clusterSupports(peer.state(), GRANTS_VERSION)) return { ...access, acceptsGrants: allowList.acceptsGrants() };
-    return access.allow.length > 0 ? access : undefined;
+    return { allow: allowList.configured(), ...found, acceptsGrants: allowList.acceptsGrants() };
   }
 
   function assignedSpecs(): TaskSpec[] {
@@ -141,7 +137,6 @@ export function createHostAccessService(
   /** An update replaces a replica without a new placement, so the machine applies the scheduler's rule again. */
   async function checkCreation(spec: TaskSpec, { source, readOnly }: Bind): Promise<string | undefined> {
     const state = peer.state();
-    if (!clusterSupports(state, HOST_PATHS_VERSION)) return 'some machines run an older release';
     const isWrittenHere = assignedSpecs().some(
       (other) => other.stack === spec.stack && localDataPaths(other).some((path) => overlaps(path, source)),
     );

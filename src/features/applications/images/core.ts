@@ -9,7 +9,6 @@ import { imageChecks, recordCheck, schedules, setSchedule } from './core/updates
 export { firstSeenAt, imageSightings, noteSighting } from './core/sightings.ts';
 export { newerImages } from './core/updates.ts';
 
-export const PULL_TIMES_SINCE = 9;
 /** The oldest is forgotten, which only makes its next pull come early. */
 const MAX_PULL_TIMES = 1000;
 

@@ -16,7 +16,7 @@ export const Comparison = Closed({
   digest: Type.String({ pattern: DIGEST_PATTERN }),
   same: Fingerprints,
   different: Fingerprints,
-  /** Only digests could be compared, so the image for a pin's platform may be the same. Since version 12. */
+  /** Only digests could be compared, so the image for a pin's platform may be the same. */
   byDigest: Type.Optional(Type.Literal(true)),
 });
 export type Comparison = Static<typeof Comparison>;

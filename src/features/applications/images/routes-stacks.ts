@@ -4,14 +4,14 @@ import { currentPins, isPinnedReference, pinFor, pinnedReference } from '#model/
 import { normalizeImage } from '#model/image-reference.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
-import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { ApiContext } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { listOf } from '#services/api/schemas.ts';
 import { whileWaited } from '#services/api/streaming.ts';
 import { listing, nodeName } from '#services/api/views.ts';
 import { specsInUse } from '#features/applications/rolling-updates/model.ts';
 import type { ImageOperations } from './service/image-operations.ts';
-import { type ImageRemoval, REMOVAL_SINCE, References, Removal } from './service/image-removal.ts';
+import { type ImageRemoval, References, Removal } from './service/image-removal.ts';
 
 // The routes of `compose images` and `compose down --rmi`.
 
@@ -85,12 +85,6 @@ export function removalRoute(app: Routes, api: ApiContext, { list }: ImageOperat
       { body: fields({ images: References }) },
     ),
     async ({ body: { images } }, reply) => {
-      expectVersion(
-        api,
-        REMOVAL_SINCE,
-        'removing images',
-        'task-org node ls shows their versions; docker rmi works on each',
-      );
       const signal = whileWaited(reply);
       const tags = new Set(images.map(normalizeImage));
       // A pinned tag would keep the image on disk, and is its only name on some machines.

@@ -1,19 +1,18 @@
 import { Type } from 'typebox';
 import { Str } from '#model/record-schemas.ts';
-import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { ApiContext } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { whileWaited } from '#services/api/streaming.ts';
 import { commit } from '#services/commit.ts';
 import { firstFiring } from '#features/compute/jobs/core.ts';
 import { checkSchedule, scheduleProblem, setSchedule, viewUpdates } from './core/updates.ts';
-import { CheckSchedule, UPDATE_CHECKS_SINCE, UpdateList } from './model.ts';
+import { CheckSchedule, UpdateList } from './model.ts';
 import type { UpdateChecks } from './service/update-checks.ts';
 
 const PATH = '/images/updates';
 
 export function updateRoutes(app: Routes, api: ApiContext, checks: UpdateChecks): void {
   const { driver, clock } = api;
-  const expectSupport = () => expectVersion(api, UPDATE_CHECKS_SINCE, 'a check for newer images');
 
   function view(): UpdateList {
     const state = driver.peer.state();
@@ -22,7 +21,6 @@ export function updateRoutes(app: Routes, api: ApiContext, checks: UpdateChecks)
   }
 
   async function change(schedule: NonNullable<UpdateList['schedule']> | null): Promise<UpdateList> {
-    expectSupport();
     await commit(driver, 'the schedule', setSchedule.create({ by: api.self, at: clock.wall() }, { schedule }));
     return view();
   }
@@ -34,7 +32,6 @@ export function updateRoutes(app: Routes, api: ApiContext, checks: UpdateChecks)
     PATH,
     route('operator', 'Ask the registries for newer images, without pulling', UpdateList, { body: fields({ stacks }) }),
     async ({ body }, reply) => {
-      expectSupport();
       await checks.check(body.stacks, whileWaited(reply));
       return view();
     },

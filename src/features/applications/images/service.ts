@@ -11,8 +11,6 @@ import { FetchedImages } from './service/fetched-images.ts';
 import { CLEANUP_EVERY_MS, cleanUpImages, type Dependencies as CleanupDependencies } from './service/image-cleanup.ts';
 import { createRegistryDigests } from './service/registry-digests.ts';
 import { peerName } from '#core/state/peer-name.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { VARIANTS_SINCE } from '#model/platform.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { imageFor, isPinnedReference } from '#model/image-pin.ts';
 import { formerImageName, isTag } from '#model/image-reference.ts';
@@ -89,7 +87,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const imageStore = blobs.openImageCache(login);
   const { registry, keepUnusedMs } = settings.images;
   const mayPull = registry === 'fallback';
-  const catalog = createImageCatalog(undefined, login, () => clusterSupports(peer.state(), VARIANTS_SINCE));
+  const catalog = createImageCatalog(undefined, login);
   const digests = createRegistryDigests({ catalog, mayPull, clock });
   const fetched = new FetchedImages(deps.dataDir, imageStore, log);
   const common = { driver, peer, transport, imageStore, catalog, mayPull, clock, log, onChanged };

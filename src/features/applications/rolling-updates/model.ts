@@ -30,7 +30,7 @@ const Rollout = Type.Object({
   passed: Slots,
   /** Slots whose machine has yet to name the last backup of the old version, with that version's revision. */
   unsaved: Type.Array(Type.Object({ slot: SlotNumber, revision: Whole(1) })),
-  // The rest exists since version 9. `exact` and `started` are only in the logs of earlier releases (core/earlier-recovery.ts).
+  // `exact` and `started` are only in the logs of earlier releases (core/earlier-recovery.ts).
   exact: Type.Optional(Slots),
   started: Type.Optional(Slots),
   /** A replica of the new version has been healthy. Recorded only while its own data is at risk. */
@@ -47,7 +47,7 @@ const Revision = Type.Object({
   change: Type.String(),
   /** Its data when it was replaced. `owned`: nobody else asked to keep that backup. */
   backups: Type.Array(Type.Object({ set: DataSetIdSchema, root: ChunkIdSchema, owned: Type.Boolean() })),
-  /** When a one-off task first ran another version of its image on its data. Since version 9. */
+  /** When a one-off task first ran another version of its image on its data. */
   otherVersionAt: Type.Optional(WallSchema),
 });
 export type Revision = Static<typeof Revision>;

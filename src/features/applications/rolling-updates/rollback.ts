@@ -1,8 +1,6 @@
 import { ownerOf } from '#core/state/apply-data.ts';
 import { backupOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { SAFE_ROLLBACK_VERSION } from '#model/first-check.ts';
 import { isWithin } from '#model/host-access.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
@@ -101,7 +99,7 @@ export async function rollBack(
       { hint: `stop ${name}, restore its group with task-org restore, and roll back without --with-data` },
     );
   const writers = [...new Set([task, ...target.backups.flatMap(({ set }) => ownerOf(state, set)?.task ?? [])])];
-  const held = withData && clusterSupports(state, SAFE_ROLLBACK_VERSION) ? task.rollout?.held : undefined;
+  const held = withData ? task.rollout?.held : undefined;
   const untouched = held?.find(({ specVersion }) => specVersion === target.specVersion)?.slots;
   const what = `rollback of ${name}`;
   const body = { taskId: task.id, revision: revisionOf(task), to: target.revision, withData };

@@ -15,8 +15,6 @@ import {
 } from '#features/applications/compose/model.ts';
 
 export const UPDATES_VERSION = 11;
-/** First records version in which an update can take new files. */
-export const EDITS_VERSION = 13;
 /** First records version in which a commit is tried again after a failure that is not its own. */
 export const RETRIES_VERSION = 14;
 /** First records version with trials, and with a minimum age. */
@@ -41,7 +39,6 @@ export const Timing = Closed({
   waitTimeoutMs: Ms(1000, 'how long they may take to become healthy'),
 });
 
-/** These fields exist since version 14. */
 export const Precautions = Closed({
   try: Type.Optional(Type.Boolean({ description: 'first run the new version on a test stack' })),
   minAgeMs: Type.Optional(
@@ -57,7 +54,6 @@ export const UpdateRequest = Closed({
   ...Timing.properties,
   services: Type.Optional(Type.Array(StackName, { ...Names, minItems: 1, description: 'only these' })),
   retry: Type.Optional(Type.Boolean({ description: 'also try versions that have failed' })),
-  /** This field exists since version 12. */
   force: Type.Optional(Type.Boolean({ description: 'also take an image that would no longer find its volumes' })),
   ...Precautions.properties,
 });
@@ -145,17 +141,15 @@ const Update = Closed({
   /** The update does not stop the stack after this time. */
   deadline: Whole(),
   attempt: Whole(1),
-  /** The tasks that have a backup policy only for this update. Since version 12. */
+  /** The tasks that have a backup policy only for this update. */
   lent: Type.Optional(Names),
   /** The list is empty until the new images are recorded, and for an edit. */
   changes: Type.Array(ImageChange),
-  /** The next two fields exist since version 13. */
   edit: Type.Optional(Edit),
   /** An edit was skipped for a reason that says nothing about its files, so the follower of its repository begins it again. */
   isPostponed: Type.Optional(Type.Literal(true)),
-  /** That reason is an error, such as a failed pull. Otherwise the stack was busy until the deadline. Since version 14. */
+  /** That reason is an error, such as a failed pull. Otherwise the stack was busy until the deadline. */
   isAfterError: Type.Optional(Type.Literal(true)),
-  /** The next three fields exist since version 14. */
   trial: Type.Optional(TrialResult),
   /** The `versionsDigest` of the versions that have passed the trial. */
   passed: Type.Optional(Str(32)),
@@ -179,7 +173,6 @@ const Update = Closed({
       backups: Backups,
       /** Why clients may have written since the backups. */
       served: Type.Optional(Reason),
-      // The remaining fields exist since version 12.
       /** The tasks that start with the new versions, but cannot connect outside the stack until clients are admitted. */
       offline: Type.Optional(Names),
       /** Data outside the stack that the new versions may change. `pinned`: the backups that are kept only for this update. */

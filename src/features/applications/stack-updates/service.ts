@@ -17,7 +17,6 @@ import { describeUpdate } from './core/text.ts';
 import type { TryUpdate } from './service/steps.ts';
 import { createVolumeCheck } from './service/volume-check.ts';
 
-export { expectPrecautions } from './service/routes.ts';
 export type { TryUpdate } from './service/steps.ts';
 export { whyWaiting } from './service/waiting.ts';
 

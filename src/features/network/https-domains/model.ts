@@ -2,7 +2,6 @@ import { type Static, Type } from 'typebox';
 import { defineRecord } from '#core/state/descriptors.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { taskId } from '#model/ids.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -16,10 +15,6 @@ export { ADDRESS_TASK };
 export const DOMAINS_VERSION = 10;
 /** This records version added `holdAddress`. */
 export const CLUSTER_ADDRESS_VERSION = 11;
-/** This records version added the settings for DNS validation and account binding, and their kinds of failure. */
-export const DNS_VALIDATION_VERSION = 11;
-/** This records version added `trustedProxies`, and its release pinned the image. */
-export const PROXY_SETTINGS_VERSION = 11;
 export const MAX_DOMAINS = 500;
 export const PROXY_TASK = 'task-org-proxy';
 /** The tests run this version. Patch releases of Caddy change behaviour: 2.11.4 drops request headers with `_` in their name. */
@@ -85,8 +80,7 @@ export const settingsOf = (state: ClusterState): DomainSettings => domainSetting
 /** An upgraded cluster keeps its running image as the default, because a change interrupts clients and may need a registry. */
 export function defaultImageOf(state: ClusterState): string {
   const isUnpinned = (name: string): boolean => taskNamed(state, name)?.spec.image === UNPINNED_IMAGE;
-  const keeps = !clusterSupports(state, PROXY_SETTINGS_VERSION) || [PROXY_TASK, ADDRESS_TASK].some(isUnpinned);
-  return keeps ? UNPINNED_IMAGE : DEFAULT_IMAGE;
+  return [PROXY_TASK, ADDRESS_TASK].some(isUnpinned) ? UNPINNED_IMAGE : DEFAULT_IMAGE;
 }
 
 export const imageOf = (state: ClusterState): string => settingsOf(state).image ?? defaultImageOf(state);

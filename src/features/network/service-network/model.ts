@@ -19,11 +19,7 @@ export const NetworkConfig = Closed({
 export type NetworkConfig = Static<typeof NetworkConfig>;
 export type CompleteConfig = Required<Omit<NetworkConfig, 'domain'>>;
 
-/** The first records version with `paths`, IPv6 addresses and automatic ranges. */
-export const PATHS_VERSION = 10;
 export const MAX_PATHS = 256;
-/** The first records version in which a pair with a direct connection can be forwarded. */
-export const BLOCKED_PATHS_VERSION = 11;
 /** The first records version in which a machine may lack a tunnel, and whose peers all mark the packets that their table has seen. */
 export const ENCRYPTION_VERSION = 15;
 
@@ -61,8 +57,6 @@ export type Endpoint = Static<typeof Endpoint>;
 export const Machine = Closed({ ...Endpoint.properties, index: Whole(0, 65535) });
 export type Machine = Static<typeof Machine>;
 
-/** The first records version in which tasks join Docker's networks. */
-export const DOCKER_NETWORKS_VERSION = 11;
 export const MAX_RELAYED = 128;
 
 /** The first records version with fixed addresses, and with internal and LAN networks. */

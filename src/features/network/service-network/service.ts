@@ -1,6 +1,5 @@
 import type { SlotKey } from '#core/lease/types.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { PeerSettings } from '#model/config-schema.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -15,14 +14,7 @@ import { configure } from './core/commands.ts';
 import { type Service, serviceDirectory } from './core/directory.ts';
 import { configOf, machines } from './core/records.ts';
 import { isWithheld } from './core/withheld.ts';
-import {
-  AddressReport,
-  DOCKER_NETWORKS_VERSION,
-  initialConfig,
-  METHOD_ADDRESS,
-  METHOD_IS_CONNECTED,
-  METHOD_ROUTES,
-} from './model.ts';
+import { AddressReport, initialConfig, METHOD_ADDRESS, METHOD_IS_CONNECTED, METHOD_ROUTES } from './model.ts';
 import { networkRoutes } from './routes.ts';
 import type { ClosedPort, DockerNetworksView } from './schemas.ts';
 import type { Member } from './service/who-answers.ts';
@@ -83,7 +75,7 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
 
   const proposeSettings = coalesce(async () => {
     const isMissing = Object.keys(values).some((key) => !(key in configOf(peer.state())));
-    if (!isMissing || refusals.length > 0 || !clusterSupports(peer.state(), 8)) return;
+    if (!isMissing || refusals.length > 0) return;
     const answer = await ctx.driver.propose(
       configure.create({ by: peer.self, at: ctx.clock.wall() }, { values, overwrite: false }),
     );
@@ -105,9 +97,8 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
   };
 
   const dockerNetworks = async (): Promise<DockerNetworksView> => {
-    const canJoin = reconciler !== undefined && clusterSupports(peer.state(), DOCKER_NETWORKS_VERSION);
     const list = async () => (await import('./service/docker-networks.ts')).listDockerNetworks();
-    return { machine: ctx.name, networks: [], ...(canJoin && (await list().catch(() => undefined))) };
+    return { machine: ctx.name, networks: [], ...(reconciler && (await list().catch(() => undefined))) };
   };
 
   return {

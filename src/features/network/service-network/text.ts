@@ -18,8 +18,6 @@ export function summarizePaths({ pairs, only, omitted, silent }: MemberPaths): s
   return [
     counts.join(', ') || 'no other member is connected',
     ...(only === null ? [] : [`in a cluster of this size, only the connections of ${only} are shown`]),
-    ...(silent.length === 0
-      ? []
-      : [`unknown: no report from ${silent.join(', ')} (unreachable, or an earlier release)`]),
+    ...(silent.length === 0 ? [] : [`unknown: no report from ${silent.join(', ')}`]),
   ];
 }

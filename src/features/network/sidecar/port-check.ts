@@ -1,7 +1,6 @@
 import { Type } from 'typebox';
 import { pollUntil } from '#driver/retry.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker, Whole } from '#model/record-schemas.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
@@ -40,7 +39,6 @@ export function createPortCheck(
   async function ask(node: NodeId): Promise<ClosedPort[] | null> {
     const state = peer.state();
     if (node === transport.self) return answer(state.applied);
-    if (!clusterSupports(state, 9)) return null;
     const payload = encodeCbor({ index: state.applied });
     const bytes = await transport.request(node, METHOD, payload, { timeoutMs: TIMEOUT_MS });
     return readMessage(bytes, checker(Answer), METHOD);

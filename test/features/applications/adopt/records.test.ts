@@ -206,10 +206,6 @@ describe('the records of an adoption', () => {
     journal?.release();
     await expect.poll(() => listOperations(state), { timeout: 10_000 }).toEqual([]);
   });
-
-  it('need every machine upgraded', async () => {
-    expect((await (await shop(10)).begin('a')).error.message).toContain('needs this release on every machine');
-  });
 });
 
 describe('the choices of an adoption', () => {

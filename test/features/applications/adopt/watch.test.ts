@@ -41,9 +41,8 @@ async function adopted() {
   await tick();
   const spy = vi.spyOn(adoptions, 'all').mockReturnValue(new Map([['shop', record]]) as never);
   onTestFinished(() => spy.mockRestore());
-  const cluster = { version: 12 };
   const makeLive = vi.fn(async () => {});
-  const state = () => ({ cluster, tasks });
+  const state = () => ({ tasks });
   const watch = new OriginalsWatch({
     dataDir: dir,
     self: 'n1',
@@ -52,18 +51,17 @@ async function adopted() {
     makeLive,
   } as never);
   expect(await watch.checkContainers()).toBe('healthy');
-  return { dir, tasks, cluster, write, containers, record, watch, makeLive };
+  return { dir, tasks, write, containers, record, watch, makeLive };
 }
 
 it('reports an old container that runs, until the stack is ejected', async () => {
-  const { cluster, containers, record, watch } = await adopted();
+  const { containers, record, watch } = await adopted();
   Object.assign(containers[0] ?? {}, { State: 'running' });
   expect(await watch.checkContainers()).toMatchObject({
     affects: [],
     remedy: expect.stringMatching(/--restart=no shop-db-1; docker stop shop-db-1$/),
+    stacks: ['shop'],
   });
-  cluster.version = 11;
-  expect(await watch.checkContainers()).not.toHaveProperty('stacks');
   record.phase = 'ejected';
   expect(await watch.checkContainers()).toBe('healthy');
 });

@@ -118,13 +118,8 @@ describe('deployment', () => {
     const { up, upgrade } = cluster(10);
     const withSetting = (value: boolean) => file(`${network}, x-task-org: {enforce: ${value}}`, attachment, PORTS);
     const unchanged = file(network, attachment, PORTS);
-    expect(errorsOf(() => up(withSetting(true)))).toContain('upgrade all machines first');
-    const first = up(unchanged);
-    expect([first.networks, first.warning]).toEqual([
-      PLAIN,
-      expect.stringContaining('a machine runs an earlier release'),
-    ]);
-    upgrade(11);
+    expect(up(withSetting(false)).networks).toEqual(PLAIN);
+    upgrade(14);
     for (let i = 0; i < 2; i++)
       expect(up(unchanged)).toMatchObject({ action: 'unchanged', warning: expect.stringContaining('{enforce: true}') });
     expect(up(withSetting(false))).toMatchObject({ action: 'unchanged', warning: '' });
@@ -142,7 +137,6 @@ describe('deployment', () => {
 
   it('closes the internal network of a stack that an earlier release left open', () => {
     const { up, upgrade } = cluster(10);
-    expect(errorsOf(() => up(file('internal: true')))).toContain('upgrade all machines first');
     expect(up(file('')).networks).toEqual(PLAIN);
     upgrade(11);
     expect(up(file('internal: true'))).toMatchObject({ action: 'update', networks: [{ internal: true }], warning: '' });

@@ -84,7 +84,7 @@ it('uploads add up, and one into an existing volume does not count', async () =>
   expect(space[1].machines.map(({ freeBytes }: { freeBytes: number }) => freeBytes / GIB)).toEqual([60, 60, 20]);
 });
 
-it.each([false, true])('up shows the space of a large bind, unless the peer is older: %s', async (isOlder) => {
+it('up shows the space of a large bind', async () => {
   const { call } = await cluster(400 * MIB, 400 * MIB, 400 * MIB);
   const cwd = mkdtempSync(join(tmpdir(), 'up-space-'));
   const notes = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
@@ -102,13 +102,11 @@ it.each([false, true])('up shows the space of a large bind, unless the peer is o
   const json = async (method: string, route: string, body?: object): Promise<object> => {
     if (route === '/v1/mounts/projects/s') return { items: [] };
     if (method !== 'PUT') throw new TaskOrgError('unreachable', 'no peer');
-    if (isOlder && body && 'uploads' in body) throw new TaskOrgError('invalid_input', 'unknown field');
     return await call('PUT', route.slice('/v1'.length), body);
   };
   const readFile = (path: string) => (path.endsWith('/compose.yaml') ? readFileSync(path, 'utf8') : undefined);
   const get = (route: string) => json('GET', route);
   await up({ json, get } as unknown as ApiClient, { cwd, environment: {}, readFile }, [], { dryRun: true });
   const shown = /too little space for s-web\.0, which has at most 70 MiB:.*n1 needs 140 MiB .* has 400 MiB free/s;
-  if (isOlder) expect(notes.mock.calls.join('')).not.toContain('space');
-  else expect(notes.mock.calls.join('')).toMatch(shown);
+  expect(notes.mock.calls.join('')).toMatch(shown);
 });

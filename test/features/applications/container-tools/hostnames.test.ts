@@ -31,7 +31,6 @@ function cluster(version: number, fields: Partial<TaskSpec> = {}) {
 
 it('derives a name from the task and the slot alone, which no release may change', () => {
   expect(cluster(10).names()).toEqual(['f3439366d7c2', '38906943f948']);
-  expect(cluster(9).names()).toEqual([undefined, undefined]);
 });
 
 it.each<Partial<TaskSpec>>([

@@ -74,7 +74,7 @@ async function deployedStack({ volumes, files, binds = [], service, top, sopsKey
     if (as === 'replicated') fs.cpSync(join(old, path), stack.pathOf(`/${path}`), { recursive: true });
   let deployed: Deployed | undefined;
   /** Compares the stack with the last commit, and deploys it unless something holds it. */
-  async function sync(choices: Choices = {}, isUpgraded = true) {
+  async function sync(choices: Choices = {}) {
     process.chdir('/');
     const root = join(home, CLONES_DIRECTORY, 'files/home');
     const source = { socket: '', gitDir: server.bare, commit: 'main', root, sopsKey };
@@ -84,7 +84,7 @@ async function deployedStack({ volumes, files, binds = [], service, top, sopsKey
       fromGit: deployed?.paths ?? [],
       formerDirectory: deployed?.formerDirectory,
     };
-    const found = await compare({ source, known, deployed, choices, isUpgraded });
+    const found = await compare({ source, known, deployed, choices });
     const holds = [...found.withheld, ...(found.fileQuestions ?? []), ...found.questions];
     // The master deploys only a new digest.
     if (holds.length === 0 && found.after.digest !== deployed?.digest) {
@@ -214,15 +214,10 @@ describe.skipIf(lacks('program:git'))('an adopted folder', () => {
     expect(plan.steps).toMatchObject([{ action: 'unchanged' }]);
   });
 
-  test('is named as undelivered without a backup, and while a machine runs an earlier release', async () => {
-    const { push, sync, stack } = await adopted();
+  test('is named as undelivered without a backup', async () => {
+    const { push, stack } = await adopted();
     stack.hasBackups = false;
     expect((await push({ 'adopted/new': '1' })).obstacles).toEqual({ adopted: expect.stringContaining('no backup') });
-    const { obstacles, after } = await sync({}, false);
-    expect([obstacles, after.formerDirectory]).toEqual([
-      { adopted: expect.stringContaining('earlier release') },
-      undefined,
-    ]);
   });
 });
 

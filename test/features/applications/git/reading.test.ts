@@ -256,7 +256,12 @@ describe.skipIf(lacks('program:git'))('a scan', () => {
   });
   type Source = ReturnType<typeof repositoryWith>['source'];
   const scanOf = (source: Source, patterns: string[] = [], known: { stack: string; path: string }[] = []) =>
-    scan({ source: source(), patterns, known: known.map((one) => ({ ...one, fromGit: [] })) });
+    scan({
+      source: source(),
+      patterns,
+      known: known.map((one) => ({ ...one, fromGit: [] })),
+      cluster: { foreign: [], deployed: [] },
+    });
   const digests = async (source: Source) =>
     Object.fromEntries((await scanOf(source)).stacks.map(({ stack, digest }) => [stack, digest]));
   const FILES = {

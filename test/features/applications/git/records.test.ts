@@ -433,26 +433,25 @@ describe('an obstacle outside git', () => {
     expect([h.link().retry, h.compare()]).toEqual([undefined, 'deploy']);
   });
 
-  test.each<[ErrorCode, number, string]>([
-    ['invalid_input', 14, 'invalid'],
-    ['too_large', 14, 'invalid'],
-    ['disk_full', 14, 'pending'],
-    ['no_master', 14, 'pending'],
-    ['refused', 14, 'waiting'],
-    ['not_found', 14, 'waiting'],
-    ['name_in_use', 14, 'waiting'],
-    ['no_runtime', 14, 'waiting'],
-    ['refused', 13, 'invalid'],
-  ])('%s at records version %i leaves the stack %s', (code, version, state) => {
-    const h = linked({}, version);
+  test.each<[ErrorCode, string]>([
+    ['invalid_input', 'invalid'],
+    ['too_large', 'invalid'],
+    ['disk_full', 'pending'],
+    ['no_master', 'pending'],
+    ['refused', 'waiting'],
+    ['not_found', 'waiting'],
+    ['name_in_use', 'waiting'],
+    ['no_runtime', 'waiting'],
+  ])('%s leaves the stack %s', (code, state) => {
+    const h = linked({}, 14);
     h.push(2);
     failToCompare(h, code);
     expect(h.view()).toMatchObject({ state, isRetrying: state !== 'invalid' });
     expect(h.view().next?.includes('push a correction') ?? false).toBe(state === 'invalid');
   });
 
-  test.each([13, 14])('that is another operation is no failure (records version %i)', (version) => {
-    const h = linked({}, version);
+  test('that is another operation is no failure', () => {
+    const h = linked({}, 14);
     h.push(2);
     const restore = { id: 'b'.repeat(32), what: 'restore of db', kind: 'restore', keepStopped: [] };
     h.accept('replacement.begin', { ...restore, tasks: [h.task('db').id] });

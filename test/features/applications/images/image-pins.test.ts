@@ -57,10 +57,10 @@ describe('resolving a tag again and again', () => {
 });
 
 /** A machine that is assigned the task, with the real state machine, and an engine and a registry in memory. */
-function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', version = 8, quorum = true, emulated = '' } = {}) {
+function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', quorum = true, emulated = '' } = {}) {
   const founding = init as Extract<Draft, { type: 'cluster.init' }>;
   const { state, run } = story(
-    { ...founding, cluster: { ...founding.cluster, version } },
+    { ...founding, cluster: { ...founding.cluster, version: 14 } },
     submit('app', { ...APP, ...spec }),
     assign('app', 0, 1, 'n1'),
   );
@@ -189,13 +189,6 @@ describe('a start', () => {
     for (const m of [exclusive, available]) m.engine.set('app', built(1));
     await expect(exclusive.start()).rejects.toMatchObject({ retryable: true });
     expect(await available.start()).toBe('amd64-v1');
-  });
-
-  it('pins nothing while a peer of the first release is a member', async () => {
-    const m = machine({}, { version: 7 });
-    m.remote.set('app', built(1));
-    expect(await m.start()).toBe('amd64-v1');
-    expect(await m.images.resolve(m.task().spec)).not.toHaveProperty('imagePins');
   });
 });
 

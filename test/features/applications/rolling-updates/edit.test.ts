@@ -47,7 +47,7 @@ const PIN = {
   newestSeenAt: 1,
 };
 
-async function editor(path: string, deployPath: string, body: object, version = 9) {
+async function editor(path: string, deployPath: string, body: object, version = 14) {
   const api = await recordsApi(version);
   await api.call('POST', '/secrets', { name: 'key', data: '' });
   expect(await api.call('POST', deployPath, body)).not.toHaveProperty('error');
@@ -62,7 +62,7 @@ async function editor(path: string, deployPath: string, body: object, version = 
   };
   return { ...api, ...opened, read, edit, overtake };
 }
-const editTask = (document: object = WEB, version = 9) => editor('/tasks/web', '/tasks', document, version);
+const editTask = (document: object = WEB, version = 14) => editor('/tasks/web', '/tasks', document, version);
 const editStack = () => editor('/stacks/shop', '/stacks', { compose: SHOP, env: 'KEY=hunter2' });
 
 describe('editing a task', () => {

@@ -86,11 +86,10 @@ test.each<[Fault, TaskOrgError, string]>([
 });
 
 test.each([
-  ['an edit by a person', 14, {}, DOWN],
-  ['a commit before all machines are upgraded', 13, { commit: COMMIT }, DOWN],
-  ['a commit with a malformed image', 14, { commit: COMMIT }, new TaskOrgError('invalid_input', 'no reference')],
-])('a failed pull skips %s', async (_, version, from, error) => {
-  const m = master(version);
+  ['an edit by a person', {}, DOWN],
+  ['a commit with a malformed image', { commit: COMMIT }, new TaskOrgError('invalid_input', 'no reference')],
+])('a failed pull skips %s', async (_, from, error) => {
+  const m = master();
   m.fail('pull', error);
   expect(await m.update(from)).toBe('skipped');
 });

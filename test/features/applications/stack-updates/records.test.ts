@@ -108,13 +108,14 @@ describe('it pauses, and leaves versions and data as they are,', () => {
     expect(s.send('roll-back', { withData: true })).toMatchObject({ ok: false });
   });
 
-  test.each([
-    ['the host port 5432', { ports: [{ host: 5432, hostIp: '127.0.0.1', container: 5432, protocol: 'tcp' }] }],
+  // Later versions can close a host port and a shared network.
+  test.each<[string, object, number?]>([
+    ['the host port 5432', { ports: [{ host: 5432, hostIp: '127.0.0.1', container: 5432, protocol: 'tcp' }] }, 11],
     ["its machine's network", { networks: [{ name: 'host', aliases: [] }] }],
-    ['the network shared', { networks: [{ name: 'shared', aliases: [] }] }],
+    ['the network shared', { networks: [{ name: 'shared', aliases: [] }] }, 11],
     ['no backup holds /srv/rows of db', { binds: [{ source: '/srv/rows', target: '/more', readOnly: false }] }],
-  ])('because of %s', (why, fields) => {
-    const s = shop({ db: { ...DB, ...fields }, app: APP });
+  ])('because of %s', (why, fields, version) => {
+    const s = shop({ db: { ...DB, ...fields }, app: APP }, version);
     s.must(submit('other', { runtime: 'docker', networks: [{ name: 'shared', aliases: [] }] }));
     s.update();
     s.report('db');
@@ -125,8 +126,8 @@ describe('it pauses, and leaves versions and data as they are,', () => {
     expectPause(s, why);
   });
 
-  test('after a further task was started', () => {
-    const s = shop();
+  test('after a further task was started, which a log of version 11 allows', () => {
+    const s = shop(undefined, 11);
     s.must(submit('run-1', { stack: 'shop', oneOff: { service: 'app' } }));
     s.must({ type: 'task.desire', taskId: 'run-1', desired: 'stopped', restart: false });
     s.update();
@@ -236,7 +237,7 @@ test('other changes are refused while the stack is closed, and end the monitorin
     body: { taskId: 'app', revision: 2, to: 1, withData: false },
   };
   for (const result of [edit(), s.run(rollback), s.run(submit('run-1', { stack: 'shop', oneOff: { service: 'app' } }))])
-    expect(result).toMatchObject({ ok: false, reason: expect.stringContaining('is being updated') });
+    expect(result).toMatchObject({ ok: false, reason: expect.stringContaining('operation cancel update:shop') });
   for (const name of ['db', 'app']) s.report(name);
   s.wait(2);
   expect(edit()).toEqual({ ok: true });

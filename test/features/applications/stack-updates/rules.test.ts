@@ -12,11 +12,10 @@ import { imageVolumeAt } from '#model/data-paths.ts';
 import { assign, choose, close, commit, desire, end, rootOf, submit, taken } from '#test/core/state/fixtures.ts';
 import { APP, DB, fingerprint, type Shop, shop, TIMING } from './shop.ts';
 
-// The rules that need records version 12.
-
 const BACKEND = { networks: [{ name: 'backend', aliases: [] }] };
 const HOST_PORT = { ports: [{ host: 5432, hostIp: '127.0.0.1', container: 5432, protocol: 'tcp' }] };
-const current = (services: Record<string, object> = { db: DB, app: APP }) => shop(services, 12);
+const current = (services: Record<string, object> = { db: DB, app: APP }) =>
+  shop(services, 14, { backsUpNewData: false });
 const cancel = (s: Shop) => s.run({ type: 'feature', name: 'operation.cancel', body: { id: 'update:shop' } });
 
 function failApp(s: Shop): string {

@@ -33,8 +33,12 @@ export const PORT = { host: 8080, container: 80, protocol: 'tcp', mode: 'ingress
 export const DB = { backup: POLICY, volumes: [{ name: 'shop_rows', path: '/rows', readOnly: false }] };
 export const APP = { ports: [PORT], dependsOn: [{ task: 'db' }] };
 
-/** The stack `shop` on n1, whose machine reports what the test says. */
-export function shop(services: Record<string, object> = { db: DB, app: APP }, version = 11) {
+/** The stack `shop` on n1, whose machine reports what the test says. `backsUpNewData`: the backup that clients wait for takes no time. */
+export function shop(
+  services: Record<string, object> = { db: DB, app: APP },
+  version = 14,
+  { backsUpNewData = true } = {},
+) {
   const state = createState(createCatalog([backupCore, composeCore, rollingUpdatesCore, stackUpdatesCore]));
   const names = Object.keys(services);
   const facts = new Map();
@@ -84,12 +88,19 @@ export function shop(services: Record<string, object> = { db: DB, app: APP }, ve
   const newMaster = () =>
     [stackUpdatesCore, rollingUpdatesCore].flatMap(({ controllers = [] }) => controllers).map((one) => one.create());
   let controllers = newMaster();
+  const decideAll = () => {
+    for (const decide of controllers)
+      for (const command of decide({ ...view(), isAlive: () => true } as unknown as ControllerContext, monoMs(now))
+        .commands ?? [])
+        run(command);
+  };
   const wait = (seconds: number) => {
-    for (let i = 0; i < seconds; i++, now += 1000)
-      for (const decide of controllers)
-        for (const command of decide({ ...view(), isAlive: () => true } as unknown as ControllerContext, monoMs(now))
-          .commands ?? [])
-          run(command);
+    for (let i = 0; i < seconds; i++, now += 1000) {
+      decideAll();
+      if (!backsUpNewData || active()?.applied?.newBackup !== 'due') continue;
+      step({ action: 'back-up', newBackup: 'taken' });
+      decideAll();
+    }
   };
   /** As `replaceData` does. */
   function whileStopped(one: object) {

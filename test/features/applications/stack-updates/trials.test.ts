@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { updateOperations } from '#features/applications/stack-updates/core/operations.ts';
 import { stackVersion } from '#features/applications/stack-updates/core/plan.ts';
 import { endedUpdates, stackUpdates } from '#features/applications/stack-updates/model.ts';
-import { expectPrecautions, viewUpdate } from '#features/applications/stack-updates/service/routes.ts';
+import { viewUpdate } from '#features/applications/stack-updates/service/routes.ts';
 import type { TryUpdate } from '#features/applications/stack-updates/service.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { assign } from '#test/core/state/fixtures.ts';
@@ -274,11 +274,3 @@ test('the records refuse a version that has not passed its trial', () => {
   const step = { basis: stackVersion(m.state, 'shop'), images: [], isRolling: true, tasks: [], healthy: [], ended: [] };
   expect(m.step({ action: 'apply', ...step })).toMatchObject({ ok: false, reason: expect.stringContaining('trial') });
 });
-
-test.each([TRY, { try: false }, { minAgeMs: HOUR }])(
-  '%o is refused while a machine has an earlier release',
-  (options) => {
-    expect(() => expectPrecautions(master(undefined, 13).api, options)).toThrow('needs this release on every machine');
-    expectPrecautions(master().api, options);
-  },
-);

@@ -16,7 +16,7 @@ const META = { by: 'n1', at: START } as CommandMeta;
 const TASK = 'shop-db-main';
 const BIND = 'shop-db-files-0123abcd';
 
-async function cluster(version = 11) {
+async function cluster(version = 14) {
   const api = await recordsApi(version);
   const parts = new Map<string, string[]>();
   const deploy = (stack: string, name: string, more: object = { volumes: [`${stack}_data:/data`] }) =>
@@ -42,12 +42,12 @@ async function cluster(version = 11) {
   return { ...api, mounts: ctx, deploy, down, store, locate, leave };
 }
 
-describe.each([9, 11])('the data of a removed stack, at records version %i', (version) => {
+describe('the data of a removed stack', () => {
   it.each([
     ['shop-db', 'shop'],
     ['shop', 'shop-db'],
   ])('goes back to %s, and not to %s', async (owner, other) => {
-    const { leave, locate, mounts, deploy } = await cluster(version);
+    const { leave, locate, mounts, deploy } = await cluster();
     await leave(owner, BIND, 'uploads');
     expect([await locate(owner, BIND), await locate(other, BIND)]).toEqual([TASK, undefined]);
     const wanted = [{ task: `${other}-web`, volume: 'uploads', backedUp: true }];

@@ -60,11 +60,6 @@ it('names the lines of the credentials that have another syntax, without quoting
   expect(await configure(cluster, { dnsSecret: 'dns' })).not.toHaveProperty('warnings');
 });
 
-it('refuses the settings while a member has an earlier release', async () => {
-  const cluster = await certificateCluster(1, 10);
-  await expect(configure(cluster, { challenge: 'dns' })).rejects.toThrow('upgrade');
-});
-
 it.each(['dns', 'eab'])('keeps the secret of --%s-secret until the setting is reset', async (name) => {
   const cluster = await withSecrets(12);
   await configure(cluster, SETTINGS);

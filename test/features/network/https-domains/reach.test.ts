@@ -394,11 +394,9 @@ describe("the cluster's address", () => {
   });
 
   it('is recommended for a domain, or an ingress port that no address serves', () => {
-    const old = cluster({});
-    connect(old, 1, 2);
-    expect(addressUse(old.state).isRecommended).toBe(false);
-    old.run({ type: 'setting.set', key: VERSION_SETTING, value: '11' });
-    expect(addressUse(old.state).isRecommended).toBe(true);
+    const withDomain = cluster({});
+    connect(withDomain, 1, 2);
+    expect(addressUse(withDomain.state).isRecommended).toBe(true);
 
     const c = withoutDomains();
     connect(c, 1, 2);

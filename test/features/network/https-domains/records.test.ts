@@ -7,7 +7,6 @@ import { taskNamed } from '#core/state/task-named.ts';
 import { managedTaskController } from '#features/network/https-domains/core/managed-tasks.ts';
 import { domainsCore } from '#features/network/https-domains/core.ts';
 import { PROXY_TASK, routesOf } from '#features/network/https-domains/model.ts';
-import { VERSION_SETTING } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { requiredGrants } from '#model/host-access.ts';
 import { logIndex, monoMs } from '#model/ids.ts';
@@ -18,7 +17,7 @@ import { records } from '#test/features/applications/rolling-updates/records.ts'
 const at = (name: string, fields: object = {}): Partial<TaskSpec> => ({ domains: [{ name, port: 80, ...fields }] });
 const port = (host: number): Partial<TaskSpec> => ({ ports: [{ host, container: 80, protocol: 'tcp' }] });
 
-function cluster(version = 10) {
+function cluster(version = 14) {
   const state = createState(createCatalog([domainsCore]));
   const run = (draft: Draft): string => {
     const { result } = apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command);
@@ -42,7 +41,7 @@ describe('the proxy task', () => {
     run(submit('a', at('a.org')));
     run(submit('b', at('b.org')));
     expect([decide(), decide()]).toEqual([['ok'], []]);
-    expect(proxy()?.spec).toMatchObject({ image: 'caddy:2.11', mode: 'global' });
+    expect(proxy()?.spec).toMatchObject({ image: 'caddy:2.11.2', mode: 'global' });
     expect(requiredGrants(proxy()?.spec as TaskSpec)).toEqual([]);
     run(remove(proxy()?.id as string));
     run(remove('a'));
@@ -55,15 +54,17 @@ describe('the proxy task', () => {
   });
 
   it('has a pinned image in a new cluster, and keeps its image through an upgrade until it is told otherwise', () => {
-    const fresh = cluster(11);
+    const fresh = cluster();
     fresh.run(submit('a', at('a.org')));
     fresh.decide();
     expect(fresh.proxy()?.spec.image).toBe('caddy:2.11.2');
 
     const { run, decide, proxy } = cluster();
     run(submit('a', at('a.org')));
+    // The result is what release 0.4.0 leaves: a proxy with that image, and no setting.
+    run({ type: 'feature', name: 'domain.configure', body: { set: { image: 'caddy:2.11' }, reset: [] } });
     decide();
-    expect(run({ type: 'setting.set', key: VERSION_SETTING, value: '11' })).toBe('ok');
+    run({ type: 'feature', name: 'domain.configure', body: { set: {}, reset: ['image'] } });
     expect([decide(), proxy()?.spec.image]).toEqual([[], 'caddy:2.11']);
     for (const body of [
       { set: { image: 'caddy:2.11.2' }, reset: [] },

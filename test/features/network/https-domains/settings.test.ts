@@ -31,10 +31,6 @@ it('takes addresses and ranges as trusted proxies, and nothing that Caddy would 
   expect(await cluster.call('POST', PATH, { set: {}, reset: ['trustedProxies'] })).not.toHaveProperty('trustedProxies');
 });
 
-it('refuses trusted proxies while a member runs an earlier release', async () => {
-  await expect(trust(await certificateCluster(1, 10), '::1')).rejects.toThrow('needs this release on every machine');
-});
-
 it('restores the trusted proxies, and the former default image of an export that has no other', async () => {
   const [old, next] = [await certificateCluster(1, 11), await certificateCluster(2, 11)];
   await trust(old, '::1');

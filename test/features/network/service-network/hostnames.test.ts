@@ -1,15 +1,11 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
 import { networkingConfig } from '#adapters/docker/container-network.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { hostnamesOf, linksCover } from '#features/network/service-network/core/hostnames.ts';
-import { GATEWAY_DNS_PORT } from '#features/network/service-network/model.ts';
-import { DnsRedirect } from '#features/network/service-network/service/dns-redirect.ts';
 import { EngineResolver } from '#features/network/service-network/service/engine-resolver.ts';
 import { PROGRAM_ENV } from '#features/network/service-network/service/programs.ts';
-import { listen } from '#services/listeners.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { taskSpec } from '#test/model/fixtures.ts';
 
@@ -57,20 +53,4 @@ it.skipIf(lacks('lab', 'program:nft'))("only a container without the link bypass
   expect(['older', 'newer'].map(isBypassed)).toEqual([true, false]);
   await resolver.sync(['db', 'cache'], [], '192.0.2.1');
   expect([isBypassed('newer'), resolver.problems]).toEqual([true, []]);
-});
-
-it.skipIf(lacks('linux'))('port 53 is redirected only once the DNS server listens on its own port', async () => {
-  const gateway = '127.0.53.1';
-  const due = Promise.withResolvers<void>();
-  const redirect = new DnsRedirect(due.resolve);
-  const server = createServer((socket) => socket.destroy());
-  onTestFinished(() => {
-    redirect.stop();
-    server.close();
-  });
-  expect(await redirect.isDue(gateway)).toBe(false);
-  await listen(server, { host: gateway, port: GATEWAY_DNS_PORT }, 8);
-  await due.promise;
-  await once(server.close(), 'close');
-  expect(await redirect.isDue(gateway)).toBe(true);
 });

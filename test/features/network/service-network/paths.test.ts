@@ -151,7 +151,6 @@ describe('which targets count', () => {
   beforeEach(() => void vi.mocked(probePath).mockResolvedValue('lost'));
 
   interface Scene {
-    readonly version?: number;
     readonly status?: MemberStatus;
     readonly record?: Partial<PeerRecord>;
     readonly isConnected?: boolean;
@@ -159,13 +158,13 @@ describe('which targets count', () => {
   }
 
   /** Whether n1 blames itself when it reaches neither n2 nor n3, which the scene describes. */
-  async function blamesItself({ version = 9, status = 'alive', record, isConnected = true, rounds = 20 }: Scene) {
+  async function blamesItself({ status = 'alive', record, isConnected = true, rounds = 20 }: Scene) {
     const n3 = nodeId('n3');
     const base = createState(createCatalog([networkCore]));
     const run = (draft: Draft, by = 'n1') =>
       expect(apply(base, logIndex(base.applied + 1), { ...draft, by, at: START } as Command).result.ok).toBe(true);
     for (const draft of [init, admit('n2'), admit('n3')]) run(draft);
-    run({ type: 'setting.set', key: 'cluster.version', value: String(version) });
+    run({ type: 'setting.set', key: 'cluster.version', value: '14' });
     run({ type: 'feature', name: 'network.configure', body: { values: { range: '10.200.0.0/14' }, overwrite: true } });
     for (const i of [1, 2, 3]) {
       const body = { address: `192.0.2.${i}`, mtu: 1500, publicKey: `${String(i).repeat(43)}=` };
@@ -203,7 +202,6 @@ describe('which targets count', () => {
     { record: { maintenance: 'restart' } },
     { record: { witness: true } },
     { isConnected: false },
-    { version: 8 },
     { rounds: SETTLING + 3 },
   ])('not %j', async (scene) => {
     expect(await blamesItself(scene)).toBe(false);

@@ -92,15 +92,13 @@ it('a lost replica changes only its own rules', () => {
   );
 });
 
-it("redirects the gateway's port 53 ahead of published ports, once the DNS server has moved", () => {
-  const prerouting = (redirectsDns: boolean) =>
-    buildRules({ ...sampleInput([]), redirectsDns }).chains.get('prerouting')?.rules ?? [];
-  expect(prerouting(true).slice(2, 5)).toEqual([
+it("redirects the gateway's port 53 ahead of published ports", () => {
+  const prerouting = buildRules(sampleInput([])).chains.get('prerouting')?.rules ?? [];
+  expect(prerouting.slice(2, 5)).toEqual([
     'ip daddr 10.201.0.1 udp dport 53 dnat to 10.201.0.1:7453',
     'ip daddr 10.201.0.1 tcp dport 53 dnat to 10.201.0.1:7453',
     'jump floating',
   ]);
-  expect(prerouting(false).join()).not.toContain('dport 53');
 });
 
 it("sends a service's stable address and ingress ports to its targets, healthy or not", () => {

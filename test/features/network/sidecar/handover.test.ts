@@ -217,12 +217,3 @@ it('a replaced sidecar resets its connections and exits when its successor ends'
   expect(await failed).toMatchObject([{ code: 'ECONNRESET' }]);
   await expect.poll(() => isRunning(replaced), WAIT).toBe(false);
 });
-
-it('exits for an agent of 0.3.0, which starts its own', async () => {
-  const { pid } = await startAgent('one');
-  link?.close();
-  connect(join(dir, 'net.sock'))
-    .on('error', () => {})
-    .write(`${JSON.stringify({ version: '0.3.0', id: 1, supervisorPid: process.pid, config })}\n`);
-  await expect.poll(() => isRunning(pid), WAIT).toBe(false);
-});

@@ -1,10 +1,8 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { isRoot } from '#client/local-peer.ts';
-import { ADOPTION_VERSION } from '#core/state/adoptions.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { NO_MASTER_CODES, TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
-import type { ClusterView } from '#services/api/schemas.ts';
 import { note } from '#terminal/output.ts';
 import { retryRequest } from '#terminal/retry-request.ts';
 import { Journal } from '../moves/journal.ts';
@@ -20,7 +18,7 @@ const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
 export const say = (text: string): void => note(escapeLine(text));
 
-/** Throws unless the command runs as root on its peer's machine, and every machine's release supports moves. */
+/** Throws unless the command runs as root on its peer's machine. */
 export async function requireLocalPeer(client: ApiClient, verb: 'adopt' | 'eject'): Promise<LocalPeer> {
   if (!client.isLocal)
     throw new TaskOrgError('invalid_input', `${verb} works on this machine's files, so it needs this machine's peer`, {
@@ -29,11 +27,6 @@ export async function requireLocalPeer(client: ApiClient, verb: 'adopt' | 'eject
   if (!isRoot())
     throw new TaskOrgError('refused', `${verb} needs root, to keep the owners of files`, {
       hint: `sudo task-org ${verb}`,
-    });
-  const { version } = await client.get<ClusterView>('/v1/cluster');
-  if (version.current < ADOPTION_VERSION)
-    throw new TaskOrgError('wrong_version', `${verb} needs this release on every machine`, {
-      hint: 'task-org cluster upgrade',
     });
   return await client.get<LocalPeer>('/v1/moves/peer');
 }

@@ -1,9 +1,8 @@
 import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
-import { adoptions, REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
+import { adoptions } from '#core/state/adoptions.ts';
 import { endReplacement } from '#core/state/replacements.ts';
 import type { ChunkId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { Str } from '#model/record-schemas.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
@@ -81,10 +80,6 @@ export function ejectRoutes(
       async ({ params: { name: stack }, body }, reply) => {
         expectOk(await api.driver.readCurrent(), `stack ${stack}`);
         await expectNoConflict(api, `eject of stack ${stack}`, { kind: 'eject', stack, driver: api.self });
-        if (body.live && !clusterSupports(peer.state(), REMOTE_COPY_VERSION))
-          throw new TaskOrgError('wrong_version', '--give-up-copy needs this release on every machine', {
-            hint: 'task-org cluster upgrade',
-          });
         const { chooseLive, survey } = await import('./survey.ts');
         const live = chooseLive(peer.state(), stack, body.live === true);
         return await survey({ api, blobs, transport, volumes, stack, live, signal: whileWaited(reply) }, body.binds);

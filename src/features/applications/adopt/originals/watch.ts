@@ -2,7 +2,6 @@ import { existsSync } from 'node:fs';
 import type Docker from 'dockerode';
 import { adoptions } from '#core/state/adoptions.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { type CheckResult, FAULT_LIMITS } from '#model/machine-faults.ts';
@@ -75,8 +74,7 @@ export class OriginalsWatch {
       affects: [],
       cause: `${shortList(names, 1)} of an adopted project ${names.length > 1 ? 'run' : 'runs'} under Docker again, beside the cluster`,
       remedy: `on that machine: docker update --restart=no ${words}; docker stop ${words}`,
-      // Earlier releases drop facts that have the field `stacks`.
-      ...(clusterSupports(this.#deps.state(), 12) && { stacks }),
+      stacks,
     };
   }
 

@@ -4,7 +4,6 @@ import { dirname, join } from 'node:path';
 import type Docker from 'dockerode';
 import { LABEL } from '#adapters/docker/container-spec.ts';
 import type { ApiClient } from '#client/api-client.ts';
-import { ignoreNotFound } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
 import { loadProjectTools, type Project } from '#features/applications/compose/client.ts';
 import { mayHangAt, resolveLocalLinks } from '#features/applications/host-access/client.ts';
@@ -47,8 +46,7 @@ export async function findOtherUsers(
   own: Project,
   strangers: readonly Docker.ContainerInfo[],
 ): Promise<OtherUser[]> {
-  // A peer of an earlier release lacks the route.
-  const items = (await listOriginals(client).catch(ignoreNotFound)) ?? [];
+  const items = await listOriginals(client);
   const users: OtherUser[] = [];
   const counted = strangers.filter((info) => !info.Labels?.[LABEL.relay]);
   for (const info of counted) {

@@ -8,7 +8,6 @@ import {
   type AdoptionChoices,
   HOME_VERSION,
   MAX_ADOPTED_MOUNTS,
-  REMOTE_COPY_VERSION,
   SHARED_FOLDERS_VERSION,
 } from '#core/state/adoptions.ts';
 import { CONTAINER_NAME_VERSION } from '#model/container-name.ts';
@@ -115,11 +114,6 @@ export async function planAdoption(
   const strangers = all.filter(({ Id }) => !containers.some(({ container }) => container.Id === Id));
   const machines = await listMachines(client, peer);
   const version = (await client.get<ClusterView>('/v1/cluster')).version.current;
-  const isCurrent = version >= REMOTE_COPY_VERSION;
-  if (!isCurrent && (flags.to ?? flags.backup) !== undefined)
-    throw new TaskOrgError('wrong_version', '--to and --backup need this release on every machine', {
-      hint: 'task-org cluster upgrade',
-    });
   // An interrupted copy continues where it is.
   const begun = earlier === 'partial' ? adoption?.choices?.holders?.filter(({ node }) => node !== undefined) : [];
   const receiver = chooseReceiver(machines, flags.to ?? begun?.[0]?.node);
@@ -220,7 +214,7 @@ export async function planAdoption(
   return {
     ...found,
     containers,
-    choices: { ...choices, ...(isCurrent && holders.length > 0 && { holders }) },
+    choices: { ...choices, ...(holders.length > 0 && { holders }) },
     fates,
     copies,
     folders: [...new Set(shared.map(({ folder }) => folder))],
@@ -230,7 +224,7 @@ export async function planAdoption(
     request,
     preview,
     allow,
-    machines: earlier === 'partial' && isCurrent ? await withCopiedBytes(client, machines, loads) : machines,
+    machines: earlier === 'partial' ? await withCopiedBytes(client, machines, loads) : machines,
     loads,
     orphans,
     others,

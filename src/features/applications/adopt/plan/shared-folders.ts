@@ -51,7 +51,7 @@ interface SharingContext extends Pick<BindContext, 'own' | 'others' | 'dataDir' 
   readonly nameFor: (folder: Omit<SharedFolder, 'name'>) => Promise<string>;
 }
 
-/** A peer of an earlier release lacks the route. */
+/** A peer of 0.8.0 lacks the route. */
 export const listSharedFolders = async (client: ApiClient): Promise<SharedFolderList['items']> =>
   (await client.get<SharedFolderList>('/v1/moves/folders').catch(ignoreNotFound))?.items ?? [];
 

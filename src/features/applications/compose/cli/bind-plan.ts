@@ -137,8 +137,8 @@ export async function planBinds(
     const files = [...(manifests.get(source) ?? [])];
     const preview = (choice: Choice) =>
       whileNoMaster(() => previewBind(client, project, volume, { seed, writable, choice, files })).catch((error) => {
-        // A dry run works without a peer, and an earlier release has no such route.
-        if (!hasCode(error, 'unreachable', 'not_found', 'forbidden'))
+        // A dry run works without a peer, and with a limited token.
+        if (!hasCode(error, 'unreachable', 'forbidden'))
           printWarnings([`${path}: cannot show what would change: ${toTaskOrgError(error).message}`]);
         return undefined;
       });

@@ -33,7 +33,7 @@ export async function uploadEditedBinds(
 ): Promise<{ readonly binds: Binds | undefined; report(): Promise<void> } | undefined> {
   const route = stackRoute(findProjectName(options));
   const query = new URLSearchParams({ verb, services: services.join(), noDeps: `${noDeps}` });
-  // An earlier release has no such route. The request that follows reports an unknown stack or service.
+  // The request that follows reports an unknown stack or service.
   const deployed = (await client.get<{ items: Binds }>(`${route}/binds?${query}`).catch(ignoreNotFound))?.items ?? [];
   if (deployed.length === 0) return undefined;
   const { source } = await fetchStack(client, findProjectName(options));

@@ -7,7 +7,7 @@ import { expectNotRenamed } from '../model.ts';
 import { withImportedBinds } from './import-binds.ts';
 import { stackRoute } from './project.ts';
 
-/** Returns undefined if the peer is unreachable, or if some machine runs an earlier release. */
+/** Returns undefined if the peer is unreachable, or if some machine runs 0.8.0. */
 export const fetchIdentity = (client: ApiClient, stack: string): Promise<StackIdentity | undefined> =>
   client.get<StackIdentity>(`${stackRoute(stack)}/identity`).catch(ignoreUnavailable);
 

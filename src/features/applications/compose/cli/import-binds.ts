@@ -47,8 +47,8 @@ export async function withImportedBinds(client: ApiClient, project: Project): Pr
   const { items } = await client
     .get<{ items: string[] }>(`${stackRoute(project.name)}/imported-binds`)
     .catch((error: unknown) => {
-      // An older peer has no imports. Without a peer, only a dry run gets any further.
-      if (hasCode(error, 'unreachable', 'not_found')) return { items: [] };
+      // Without a peer, only a dry run gets any further.
+      if (hasCode(error, 'unreachable')) return { items: [] };
       throw error;
     });
   const imported = { ...project, importedBinds: items };
@@ -123,8 +123,7 @@ export async function planImports(
     .catch((error: unknown) => {
       if (!isStrict(flags) && hasCode(error, 'unreachable'))
         return { items: paths.map((path): ImportSource => ({ path, users: [] })) };
-      if (!hasCode(error, 'not_found') || flags.bindsOn !== undefined) throw error;
-      throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { cause: error });
+      throw error;
     });
   for (const { path, obstacle } of [...candidates, ...located.items]) if (obstacle !== undefined) skip(path, obstacle);
   const imports: BindImport[] = [];

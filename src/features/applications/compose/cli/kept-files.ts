@@ -20,7 +20,7 @@ import { confirmUp, type UpFlags } from './up-flags.ts';
 
 type ReadBytes = (path: string) => Uint8Array | string | undefined;
 
-/** Returns undefined if the peer is unreachable, runs an earlier release, or refuses the token. */
+/** Returns undefined if the peer is unreachable, or refuses the token. */
 export const fetchRevisions = (client: ApiClient, name: string): Promise<RevisionList | undefined> =>
   client.get<RevisionList>(`${stackRoute(name)}/revisions`).catch(ignoreUnavailable);
 

@@ -159,7 +159,7 @@ export async function planLiveBinds(
   };
 }
 
-/** A peer that is not root, or is of an earlier release, keeps no path live. That is an error only if the project asks for it. */
+/** A peer that is not root, or runs 0.8.0, keeps no path live. That is an error only if the project asks for it. */
 async function mayBeLive(
   client: ApiClient,
   directory: string,
@@ -170,7 +170,7 @@ async function mayBeLive(
     await folders.checkDirectory(client, directory, user);
     return true;
   } catch (error) {
-    if (kind === 'live' || !hasCode(error, 'refused', 'invalid_input', 'not_found', 'unreachable')) throw error;
+    if (kind === 'live' || !hasCode(error, 'refused', 'invalid_input', 'unreachable')) throw error;
     if (hasCode(error, 'refused') && isRoot())
       printWarnings([`${(error as Error).message}, so it does not get the service's writes`]);
     return false;

@@ -95,7 +95,7 @@ export async function showLogs(
             await copy(`/v1/tasks/${id}/logs?${query}&history=true`).catch(() => {});
             continue;
           }
-          // What earlier machines kept comes first. A peer of an earlier release refuses the option.
+          // What earlier machines kept comes first.
           if (isFirst && !flags.lastRun && typeof flags.tail !== 'number')
             await copy(`${route}&elsewhere=true`).catch(() => {});
           if (!hasContainer) continue;

@@ -1,5 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { replicaCauseOf } from '#model/released/causes.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { printWarnings } from '#terminal/output.ts';
@@ -74,8 +74,7 @@ export async function checkIngressPorts(client: Client, tasks: readonly ServiceV
   const publishing = tasks.filter(({ ingress, loopbackPorts }) => ingress.length > 0 || loopbackPorts);
   const services = new Map(publishing.map((one) => [one.name, one.service]));
   if (services.size === 0) return;
-  // A peer of an earlier release has no such route.
-  const { machines = [] } = (await client.get<IngressCheck>('/v1/network/ports').catch(ignoreNotFound)) ?? {};
+  const { machines } = await client.get<IngressCheck>('/v1/network/ports');
   const silent = machines.filter(({ closed }) => closed === null).map(({ node }) => node);
   if (silent.length > 0)
     printWarnings([`published ports were not checked on ${silent.join(', ')}; see task-org network status`]);

@@ -49,9 +49,7 @@ async function settleNetworks(client: ApiClient, project: Project): Promise<void
   if (listing !== undefined) resolveExternalNetworks(project, listing.items, docker);
   for (const network of networks) {
     const route = `${stackRoute(project.name)}/networks/${encodeURIComponent(network.name ?? '')}`;
-    const known = await client.get<StackNetwork>(route).catch((error: unknown): StackNetwork | undefined => {
-      if (hasCode(error, 'not_found'))
-        return { exists: true, internal: false, lan: false, obstacle: 'earlier-release' };
+    const known = await client.get<StackNetwork>(route).catch((error: unknown) => {
       // The translation reports an invalid name with its line.
       if (!hasCode(error, 'unreachable', 'invalid_input')) throw error;
       return undefined;
@@ -168,7 +166,7 @@ export async function prepare(
     ? captureProject(options, project, fromCluster?.plan ?? mountPlan, { values, replication })
     : undefined;
   // The dependencies of a one-off task are not worth a revision's files.
-  if (files && flags.dependenciesOf === undefined && (await fetchRevisions(client, project.name))?.keepsFiles) {
+  if (files && flags.dependenciesOf === undefined && (await fetchRevisions(client, project.name)) !== undefined) {
     const isPartial =
       tasks.length < whole.tasks.length || Boolean(keep) || Boolean(flags.scale?.length) || stopsOnExit(flags);
     const sizeBytes = Buffer.byteLength(JSON.stringify([request, files])) + REQUEST_RESERVE_BYTES;

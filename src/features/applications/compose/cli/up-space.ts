@@ -1,6 +1,5 @@
 import { describeSpacePlan } from '#core/backup/space-needs.ts';
 import { PLANNED_BYTES } from '#model/disk-space.ts';
-import { hasCode } from '#model/errors.ts';
 import { note } from '#terminal/output.ts';
 import { bytesIn, type PreparedMounts } from '#features/data/project-volumes/client.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
@@ -22,10 +21,7 @@ export async function withUploadSpace(
   const uploads = [...new Map(sized.map((one) => [`${one.task} ${one.volume}`, one])).values()];
   const isChanging = plan.steps.some(({ action }) => action === 'create' || action === 'update');
   if (!isChanging || uploads.reduce((sum, { bytes }) => sum + bytes, 0) < PLANNED_BYTES.ifShort) return plan;
-  // A peer of an earlier release refuses the field.
-  return await dryRun(uploads).catch((error: unknown) =>
-    hasCode(error, 'invalid_input') ? plan : Promise.reject(error),
-  );
+  return await dryRun(uploads);
 }
 
 export function printSpace({ space }: DeployView): void {

@@ -98,7 +98,7 @@ export async function up(
     );
     printNotices(project.directory, draft, plan.steps, isAtHome);
     const { view, leavesData } = await findData(plan);
-    // A dry run works without a peer, with an earlier release, and with a limited token.
+    // A dry run works without a peer, and with a limited token.
     const allowLists = await allowNeeds(client, draft.tasks).catch(() => undefined);
     printPlan(
       { ...plan, ...view, allowLists, binds: binds.view },
@@ -127,14 +127,14 @@ export async function up(
   const existing = await findData(plan);
   await warnAndAsk(plan.endsHistory ?? [], 'Deploy, and give up that history?', flags.yes);
   await expectDeployable(plan, existing.leavesData);
-  // The findings were agreed to, or the import settles them. A peer of an earlier release has none.
+  // The findings were agreed to, or the import settles them. A peer of 0.8.0 has none.
   if (plan.leftData !== undefined) mayLeaveData = true;
   printSpace(plan);
   pointToUpdate(plan);
   const own = ownSteps(plan);
   await pullMissingImages(client, project, plan.steps, flags);
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
-  // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.
+  // A build from the cache leaves the tag as it was.
   if (own.some(({ imageHeld }) => imageHeld)) followTags = [...built];
   const expected = mayHaveChanged ? await send(true) : plan;
   if (expected.steps.some(({ service, hasImage }) => built.includes(service) && !hasImage))

@@ -18,10 +18,8 @@ export async function buildForPeer(client: ApiClient, project: Project, services
   let images = client.isLocal ? [] : [...new Set(services.map((service) => imageOf(project, service)))];
   // A refusal should come before minutes of building.
   await Promise.all(images.map((image) => put(image))).catch((error: unknown) => {
-    if (!hasCode(error, 'not_found', 'no_runtime')) throw error;
-    printWarnings([
-      'this peer has no engine or an earlier release, so the cluster gets only images built on its machines',
-    ]);
+    if (!hasCode(error, 'no_runtime')) throw error;
+    printWarnings(['this peer has no engine, so the cluster gets only images built on its machines']);
     images = [];
   });
   await buildImages(project, services);

@@ -73,7 +73,6 @@ export const DeployBody = Closed({
   /** Refused unless this is the `definitionVersion` of the stack's tasks. */
   basis: Type.Optional(Str(32)),
   adoption: Type.Optional(AdoptionStep),
-  /** Since version 11. */
   revision: Type.Optional(RevisionStep),
 });
 export type DeployBody = Static<typeof DeployBody>;

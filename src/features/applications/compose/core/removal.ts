@@ -34,7 +34,7 @@ export type DeletedSet = Static<typeof DeletedSet>;
 const RemoveBody = Closed({
   name: StackName,
   data: Type.Boolean(),
-  /** Since version 14: what is deleted goes to the trash. With `data`, so do the project files. Without it, only `sets` are deleted. */
+  /** What is deleted goes to the trash. With `data`, so do the project files. Without it, only `sets` are deleted. */
   trash: Type.Optional(
     Closed({
       seedPrefix: SeedPrefix,
@@ -87,8 +87,7 @@ export const removeStack = defineCommand({
     for (const one of trash?.sets ?? []) deleteSet(change, one);
     const dataOwners = dataOwnersAfter(change, name, tasks);
     if (data) for (const set of dataOwners.flatMap((owner) => dataSetsOf(state, owner))) deleteDataSet(change, set);
-    if (data && logHasReached(state, IN_PLACE_VERSION))
-      for (const owner of dataOwners) discardVolumesOf(change, owner);
+    if (data && logHasReached(state, IN_PLACE_VERSION)) for (const owner of dataOwners) discardVolumesOf(change, owner);
     if (data || record === undefined || dataOwners.length === 0) stacks.delete(change, name);
     else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });
     const deleted = change.trash ? `, with ${data ? '' : 'some of '}its data, to the trash` : ', with its data';

@@ -20,7 +20,7 @@ import {
 
 // Stores a stack's last revisions with their encrypted files. Staged parts take effect once a revision names them.
 
-export const REVISIONS_VERSION = 11;
+const REVISIONS_VERSION = 11;
 const RENEWED_PINS_VERSION = 15;
 /** The cluster keeps the files of this many stacks that are down and have no data. */
 const REMOVED_STACKS_KEPT = 50;

@@ -6,16 +6,13 @@ import { type StackNetwork, stacks, stackTasks } from '../model.ts';
 
 // Earlier releases ignored `ipv4_address`, `internal` and macvlan, and a stack that they deployed may depend on that.
 
-function clusterObstacle(state: ClusterState): StackNetwork['obstacle'] {
-  if (!logHasReached(state, FIXED_ADDRESSES_VERSION)) return 'earlier-release';
-  return machines.all(state).size === 0 ? 'no-service-network' : undefined;
-}
+const hasServiceNetwork = (state: ClusterState): boolean => machines.all(state).size > 0;
 
 /** Tells whether `ipv4_address`, `internal` and macvlan apply to the stack's networks without `enforce: true`. */
 export const enforcesNetworks = (state: ClusterState, stack: string): boolean =>
   stackTasks(state, stack).some(({ spec }) => spec.service !== undefined && !spec.oneOff)
     ? stacks.get(state, stack)?.enforcesNetworks === true
-    : clusterObstacle(state) === undefined;
+    : logHasReached(state, FIXED_ADDRESSES_VERSION) && hasServiceNetwork(state);
 
 export function stackNetwork(state: ClusterState, stack: string, name: string): StackNetwork {
   const all = [...state.tasks.values()].flatMap(({ spec }) =>
@@ -30,8 +27,8 @@ export function stackNetwork(state: ClusterState, stack: string, name: string): 
       ({ address, internal, lan, icc, masquerade }) => (address ?? internal ?? lan ?? icc ?? masquerade) !== undefined,
     );
   const defining = others.length > 0 ? others : own;
-  const obstacle =
-    clusterObstacle(state) ?? (isDeployedWithout && !enforcesNetworks(state, stack) ? 'deployed' : undefined);
+  const deployed = isDeployedWithout && !enforcesNetworks(state, stack) ? 'deployed' : undefined;
+  const obstacle = hasServiceNetwork(state) ? deployed : 'no-service-network';
   return {
     exists: hasNetwork(state, name),
     internal: defining.some(({ internal }) => internal),

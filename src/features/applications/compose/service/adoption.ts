@@ -1,8 +1,7 @@
 import { pinCause } from '#core/state/apply-retention.ts';
 import { type Static, Type } from 'typebox';
-import { ADOPTION_VERSION, Adoption, AdoptionChoices, Attempt, adoptions } from '#core/state/adoptions.ts';
+import { Adoption, AdoptionChoices, Attempt, adoptions } from '#core/state/adoptions.ts';
 import { dataSetOf, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
@@ -57,8 +56,6 @@ async function begin(
   const { peer } = api.driver;
   const what = `adoption of ${name}`;
   expectOk(await api.driver.readCurrent(), what);
-  if (!clusterSupports(peer.state(), ADOPTION_VERSION))
-    throw new TaskOrgError('wrong_version', 'adopt needs this release on every machine', { hint: 'task-org node ls' });
   const phase = adoptions.get(peer.state(), name)?.phase;
   const specs = holderSpecs(await resolveSpecs(api, name, deployment), api.self, choices);
   if (phase === 'failed' || phase === 'ejected') await takeDown(api, name, false);

@@ -24,7 +24,7 @@ import { isThere } from '#services/api/task-data.ts';
 import { findBackup, findSlot, type SlotData, viewBackups } from '#services/api/views-data.ts';
 import { nodeName } from '#services/api/views.ts';
 import { requireSaved } from '#services/saved-volume.ts';
-import { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from '#features/data/backup/core.ts';
+import { choiceRefusal, chooseBackups } from '#features/data/backup/core.ts';
 import { StackBackup, StackHistory, StackRestoreRequest } from '#features/data/backup/schemas.ts';
 import { backUpSlot, expectMountedVolumes, pinBackup } from '#features/data/backup/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
@@ -211,10 +211,7 @@ async function restoreStack(
   { backups }: StackRestoreRequest,
   partsIn: PartsIn,
 ): Promise<ReplacedData> {
-  const { peer } = api.driver;
   const { tasks, slots } = await dataOf(api, name);
-  if (!clusterSupports(peer.state(), CHOOSE_ALL_VERSION))
-    throw notChanged(name, 'some machines run an older release', 'upgrade them, or restore each task on its own');
   expectStoppable(tasks);
   if (backups.length !== slots.length || !slots.every(({ id }) => backups.some(({ set }) => set === id)))
     throw notChanged(

@@ -5,10 +5,9 @@ import { hostPins } from '#core/state/host-pins.ts';
 import { peerName } from '#core/state/peer-name.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isWithin } from '#model/host-access.ts';
-import { HOST_PATHS_VERSION, isPerMachine, overlaps, usesPath } from '#model/host-paths.ts';
+import { isPerMachine, overlaps, usesPath } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Str } from '#model/record-schemas.ts';
 import { AbsolutePath } from '#model/task-container.ts';
@@ -111,8 +110,6 @@ export function bindImportRoutes(app: Routes, api: ApiContext): void {
     ),
     async ({ params: { name }, body: { tasks, paths, bindsOn } }) => {
       expectOk(await api.driver.readCurrent(), `stack ${name}`);
-      if (!clusterSupports(peer.state(), HOST_PATHS_VERSION))
-        throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { hint: 'task-org node ls' });
       if (importedPaths(peer.state(), name).length + paths.length > MAX_IMPORTS)
         throw new TaskOrgError('refused', `a stack can import at most ${MAX_IMPORTS} paths`);
       const specs = tasks.map((document) => parseTask({ ...api, admit: (spec) => spec }, document));

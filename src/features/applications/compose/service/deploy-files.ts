@@ -2,7 +2,6 @@ import { documentWorker } from '#adapters/worker/documents.ts';
 import { inheritPins } from '#core/state/apply-image-pins.ts';
 import { adoptions } from '#core/state/adoptions.ts';
 import { taskNamed } from '#core/state/task-named.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { type ApiContext, expectOk } from '#services/api/context.ts';
 import { newestSeed } from '#features/data/project-volumes/core.ts';
@@ -10,7 +9,7 @@ import { deployedTasks, namedVolumesOf, storedVolumes } from '#features/data/pro
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { importedPaths } from '../core/bind-imports.ts';
 import { commonDevices, folderLinksOf } from '../core/shared-folders.ts';
-import { presentRevision, REVISIONS_VERSION, type RevisionRecord } from '../core/revisions.ts';
+import { presentRevision, type RevisionRecord } from '../core/revisions.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
 import type { DeployFiles, StoredProject } from '../files-schemas.ts';
 import { stacks, stackTasks } from '../model.ts';
@@ -192,8 +191,6 @@ async function deployStored(
   const state = api.driver.peer.state();
   const translated = await readStored(api, name, stored, { isRollback, removeOrphans: options.removeOrphans });
   const { project, services, values, holdings, emptySeeds, warnings, ...stack } = translated;
-  if (basis.basis !== undefined && !clusterSupports(state, REVISIONS_VERSION))
-    warnings.push('the files are kept only once all machines are upgraded');
   const documents = stack.tasks.map(({ document }) => document);
   const request = {
     ...options,

@@ -6,7 +6,6 @@ import { renamedStacks } from '#core/state/renamed-stacks.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { imageFor } from '#model/image-pin.ts';
@@ -98,9 +97,7 @@ export async function deploy(
     withJoinedDockerNetworks(peer.state(), withImportedImageVolumes(peer.state(), withoutOwnReplication(document))),
   );
   const resolved = await resolveSpecs(api, name, { ...request, tasks });
-  // Release 0.2.0 ignored `expose`, and its peers cannot store it.
-  const storable = clusterSupports(peer.state(), 9) ? resolved : resolved.map(({ expose: _, ...spec }) => spec);
-  const { shares, ...sharing } = await planShares(api, storable, { ...request, tasks });
+  const { shares, ...sharing } = await planShares(api, resolved, { ...request, tasks });
   const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, sharing.specs, request);
   const requested = keepDeployed(peer.state(), wanted, request.keep);
   for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
@@ -280,7 +277,7 @@ function expectAdoptionKept(state: ClusterState, name: string, request: Request)
   // An edit has a basis, and starts from the deployed tasks.
   if (adoptions.get(state, name)?.choices !== undefined && !request.hasAdoptionChoices && request.basis === undefined)
     throw new TaskOrgError('refused', `stack ${name} was adopted, and this client does not know where its data is`, {
-      hint: 'use task-org up of this release; nothing was changed',
+      hint: 'use task-org up; nothing was changed',
     });
 }
 

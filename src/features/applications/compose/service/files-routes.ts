@@ -5,13 +5,13 @@ import { renamedStacks } from '#core/state/renamed-stacks.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { nodeId } from '#model/ids.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { whileWaited } from '#services/api/streaming.ts';
 import { nodeName } from '#services/api/views.ts';
 import { principalOf } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
-import { importRevision, presentRevision, REVISIONS_VERSION, RevisionRecord, revisionsOf } from '../core/revisions.ts';
+import { importRevision, presentRevision, RevisionRecord, revisionsOf } from '../core/revisions.ts';
 import { commonDevices, folderLinksOf, stacksUsing } from '../core/shared-folders.ts';
 import {
   DeployFiles,
@@ -164,7 +164,6 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       body: fields({ record: RevisionRecord, project: Type.Optional(StoredProject) }),
     }),
     async ({ body: { record, project } }) => {
-      expectVersion(api, REVISIONS_VERSION, 'storing files');
       const { files, staging = [] } = (project && stageProject(api, record.stack, project)) ?? {};
       for (const command of [...staging, importRevision.create(metaOf(api), { ...record, ...(files && { files }) })])
         await commitAndApply(api, `stack ${record.stack}`, command);
@@ -185,7 +184,7 @@ function listRevisions(api: ApiContext, name: string): RevisionList {
   const edit = findStored(api, name)?.project.edit;
   return {
     items,
-    keepsFiles: clusterSupports(state, REVISIONS_VERSION),
+    keepsFiles: true,
     ...(edit && { edit: { revision: edit.revision, at: edit.at, by: edit.by } }),
   };
 }

@@ -1,9 +1,8 @@
 import { sameValue } from '#core/state/stable.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { HOST_PATHS_VERSION, localDataPaths, namedMachines, type PathUsers, pathUsers } from '#model/host-paths.ts';
+import { localDataPaths, namedMachines, type PathUsers, pathUsers } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
@@ -47,14 +46,6 @@ export async function planHostPaths(
   ];
   const paths = pathUsers(specs).flatMap((users) => users.paths);
   if (paths.length === 0) return { warnings: [], blocked: undefined, choices: [] };
-  if (!clusterSupports(peer.state(), HOST_PATHS_VERSION)) {
-    const shared = pathUsers(specs).filter((users) => users.specs.length > 1);
-    if (chosen !== undefined) throw new TaskOrgError('refused', '--binds-on needs all machines upgraded');
-    const warnings = shared.map(
-      (users) => `${describe(users)}, but are kept together only once all machines are upgraded`,
-    );
-    return { warnings, blocked: undefined, choices: [] };
-  }
   const machines = await survey(api, stack, paths);
   const plan = decideHostPaths(peer.state(), specs, steps, machines, chosen);
   if (plan.blocked !== undefined && !dryRun) throw new TaskOrgError('refused', plan.blocked);
@@ -143,7 +134,7 @@ export function keepUnchangedBinds(
   { recreate }: Pick<DeployRequest, 'recreate'>,
 ): { specs: TaskSpec[]; warnings: string[] } {
   const bare = specs.map(withoutCreateOption);
-  if (sameValue(bare, specs) || !clusterSupports(state, HOST_PATHS_VERSION)) return { specs: bare, warnings: [] };
+  if (sameValue(bare, specs)) return { specs: bare, warnings: [] };
   const plan = planDeployment(state, { name, specs: bare });
   const isKept = (spec: TaskSpec): boolean =>
     !recreate &&

@@ -1,15 +1,11 @@
 import { replacementOf } from '#core/state/replacements.ts';
 import { ownSpec } from '#core/state/volume-holds.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { holdRefusal } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
-
-/** The records version in which a stop or restart can name a grace, keep files and deliver binds. */
-export const ORDERS_SINCE = 9;
 
 export function findStack({ driver }: ApiContext, name: string): TaskRecord[] {
   const tasks = stackTasks(driver.peer.state(), name);
@@ -18,13 +14,6 @@ export function findStack({ driver }: ApiContext, name: string): TaskRecord[] {
       hint: 'task-org compose ls lists them; task-org compose up deploys one',
     });
   return tasks;
-}
-
-export function expectOrders({ driver }: ApiContext, what: string): void {
-  if (!clusterSupports(driver.peer.state(), ORDERS_SINCE))
-    throw new TaskOrgError('wrong_version', `${what} needs this release on every machine; nothing was changed`, {
-      hint: 'task-org node ls shows their versions',
-    });
 }
 
 type Desire = Omit<Extract<Command, { type: 'task.desire' }>, 'type' | 'by' | 'at' | 'taskId'>;

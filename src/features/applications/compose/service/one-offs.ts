@@ -7,9 +7,8 @@ import { writtenHostPaths } from '#model/host-access.ts';
 import { type TaskId, taskId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { isReproducible } from '#model/task-mounts.ts';
-import { ONE_OFFS_SINCE } from '#model/task-one-off.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { look, viewTask } from '#services/api/views.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { checkAllowed } from '#features/applications/secrets/service.ts';
@@ -50,7 +49,6 @@ export async function runOneOff(
   const id = taskId(request.id);
   if (!(await api.driver.readCurrent()).ok)
     throw new TaskOrgError('no_master', `stack ${stack}: no master answers`, { retryable: true });
-  expectVersion(api, ONE_OFFS_SINCE, 'compose run', 'task-org cluster status lists their versions');
   if (peer.state().tasks.has(id) || peer.state().verdicts.has(id))
     return { hasImage: true, usesHolder: false, warnings: [], ...holdOf(api, id) };
   // The client reports the edits that are withheld.

@@ -1,7 +1,6 @@
 import { dataSetLocation } from '#core/state/data-location.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { hasEnded, type TaskRecord } from '#model/records.ts';
 import { isRecord } from '#model/schema-check.ts';
@@ -10,7 +9,6 @@ import type { TaskSpec } from '#model/task-spec.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { withDefaultReplication } from '#services/api/default-replication.ts';
 import { withDefaultRetention } from '#services/api/default-retention.ts';
-import { TRANSFER_VERSION } from '#features/data/project-volumes/core.ts';
 import {
   arrivals,
   liveHolder,
@@ -50,7 +48,6 @@ export async function planRegrouping(
 ): Promise<Regrouping | undefined> {
   const { stack } = change;
   const { peer } = api.driver;
-  if (!clusterSupports(peer.state(), TRANSFER_VERSION)) return undefined;
   const withoutHolder = arrivals(peer.state(), stack, change.specs)
     .filter(({ volume, to }) => to.backup !== undefined && liveHolder(peer.state(), stack, volume) === undefined)
     .map(({ volume }) => volume);

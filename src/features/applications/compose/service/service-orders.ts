@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { dataSetOf, newestBackup } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -9,7 +8,7 @@ import { seedPrefix } from '#features/data/project-volumes/document.ts';
 import { isHolder, isStopped, planStart, type StartOrder, stopWaves } from '../core/start-plan.ts';
 import type { StackChange } from '../schemas.ts';
 import type { Binds, KillRequest, RestartRequest, StopRequest } from './lifecycle-schemas.ts';
-import { chooseServices, commitDesire, expectOrders, ORDERS_SINCE, orderStop } from './lifecycle.ts';
+import { chooseServices, commitDesire, orderStop } from './lifecycle.ts';
 import { type SendSignal, signalName } from './signals.ts';
 import { expectNoConflict } from '#services/api/operations.ts';
 
@@ -25,7 +24,6 @@ export async function stopInWaves(api: ApiContext, waves: (readonly TaskRecord[]
 
 export async function stopServices(api: ApiContext, name: string, request: StopRequest): Promise<StackChange> {
   const { chosen } = chooseServices(api, name, request.services);
-  if (request.timeout !== undefined) expectOrders(api, 'a timeout');
   await stopInWaves(api, stopWaves(chosen), request.timeout);
   expectStopped(api, chosen);
   return { tasks: namesOf(chosen), ...(await checkFinalBackups(api, chosen)) };
@@ -39,7 +37,6 @@ export async function killServices(
 ): Promise<StackChange> {
   const which = signalName(signal);
   const { all, chosen } = chooseServices(api, name, services);
-  expectOrders(api, 'kill');
   const now = look(api.driver.peer, new Map());
   const holders = chosen.filter((task) => isHolder(all, task));
   const candidates = chosen.filter((task) => !holders.includes(task));
@@ -66,7 +63,7 @@ export async function killServices(
 
 export function bindsToStart(api: ApiContext, name: string, services: readonly string[], order: StartOrder): Binds {
   const { all, chosen } = chooseServices(api, name, services);
-  return clusterSupports(api.driver.peer.state(), ORDERS_SINCE) ? planStart(all, chosen, order).binds : [];
+  return planStart(all, chosen, order).binds;
 }
 
 export async function startServices(
@@ -76,21 +73,17 @@ export async function startServices(
   { services, timeout, noDeps, binds }: RestartRequest,
 ): Promise<StackChange> {
   const { all, chosen } = chooseServices(api, name, services);
-  if (timeout !== undefined) expectOrders(api, 'a timeout');
   const starting = chosen.filter((task) => verb === 'restart' || isStopped(task));
   await expectNoConflict(api, `${verb} of stack ${name}`, { kind: 'restart', tasks: starting.map(({ id }) => id) });
   if (binds !== undefined) await expectUploaded(api, name, binds);
-  const keepsFiles = clusterSupports(api.driver.peer.state(), ORDERS_SINCE);
   const { steps, warnings } = planStart(all, chosen, { verb, noDeps, binds });
   // The client has reported the edits that are withheld.
   await api.beforeCommand(steps.map(({ task }) => task));
-  if (!keepsFiles && steps.some(({ restart }) => restart))
-    warnings.push('until every machine is upgraded, a restart makes new containers and delivers no edited binds');
   for (const { task, restart, seeds } of steps)
     await commitDesire(api, `stack ${name}`, task, {
       desired: 'running',
       restart,
-      ...(restart && keepsFiles && { keepFiles: true }),
+      ...(restart && { keepFiles: true }),
       ...(restart && timeout !== undefined && !isHolder(all, task) && { graceMs: timeout * 1000 }),
       ...(seeds.length > 0 && { seeds }),
     });
@@ -99,7 +92,6 @@ export async function startServices(
 
 /** A service cannot start with a seed that the cluster does not have. */
 async function expectUploaded(api: ApiContext, name: string, binds: Binds): Promise<void> {
-  expectOrders(api, 'delivering binds');
   await api.driver.readCurrent();
   const { dataSets } = api.driver.peer.state();
   for (const { volume, seed } of binds)

@@ -1,12 +1,11 @@
 import { pinnedMachines, pinningPaths } from '#core/state/host-pins.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { HOST_ACCESS_LIMITS, pinningHostPaths, readsMachineData } from '#model/host-access.ts';
 import { isDataPath, isPerMachine, namedMachine } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
-import { needsShare, SHARES_VERSION, writesSharedStorage } from '#model/shares.ts';
+import { needsShare, writesSharedStorage } from '#model/shares.ts';
 import type { Bind } from '#model/task-container.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { isWorkerByDefault } from '#services/api/default-exclusive.ts';
@@ -51,7 +50,7 @@ const declaration = ({ target }: Bind): string => `x-task-org: {mounts: {${targe
 export async function planShares(api: ApiContext, specs: TaskSpec[], request: DeployRequest): Promise<SharePlan> {
   const { peer } = api.driver;
   const paths = new Set(specs.flatMap(({ binds = [] }) => binds.filter(mayBeShare).map(({ source }) => source)));
-  if (paths.size === 0 || !clusterSupports(peer.state(), SHARES_VERSION)) return { specs, warnings: [], shares: [] };
+  if (paths.size === 0) return { specs, warnings: [], shares: [] };
   const machines = await survey(api, specs[0]?.stack ?? '', [...paths].slice(0, HOST_ACCESS_LIMITS.paths));
   const chosen = request.bindsOn === undefined ? undefined : findNode(peer, request.bindsOn);
   const isAdoptionPlan = request.dryRun && request.adoption !== undefined;

@@ -13,14 +13,7 @@ import { principalOf } from '#features/cluster/api-access/service.ts';
 import { presentSeed } from '#features/data/project-volumes/core.ts';
 import { isLiveSeed, type KnownVolumes } from '#features/data/project-volumes/document.ts';
 import { serviceDataOf } from './left-data.ts';
-import {
-  fileParts,
-  presentRevision,
-  REVISIONS_VERSION,
-  type RevisionRecord,
-  revisionsOf,
-  stageFiles,
-} from '../core/revisions.ts';
+import { fileParts, presentRevision, type RevisionRecord, revisionsOf, stageFiles } from '../core/revisions.ts';
 import { IDENTITY_VERSION, isKeepable, type StoredProject, TOO_LARGE } from '../files-schemas.ts';
 import { type FilesRef, type RevisionStep, stackTasks } from '../model.ts';
 import type { DeployRequest } from '../schemas.ts';
@@ -137,7 +130,7 @@ export function planRevision(
   request: RevisionRequest | undefined,
 ): { step?: RevisionStep; staging: Command[]; isNew: boolean } {
   const state = api.driver.peer.state();
-  if (request === undefined || !clusterSupports(state, REVISIONS_VERSION)) return { staging: [], isNew: false };
+  if (request === undefined) return { staging: [], isNew: false };
   const { author, basis, isPartial } = request;
   const step = { ...author, ...(basis !== undefined && { basis }), ...(isPartial && { isPartial }) };
   if (given === undefined) return { step, staging: [], isNew: false };

@@ -16,7 +16,7 @@ import { removeServiceData, removeStack } from '../core/removal.ts';
 import { isHolder, stopWaves } from '../core/start-plan.ts';
 import { stackTasks } from '../model.ts';
 import { joinerWarnings } from './joined-container.ts';
-import { expectOrders, orderStop } from './lifecycle.ts';
+import { orderStop } from './lifecycle.ts';
 import type { DownRequest, NamedData, StackRemoval } from './lifecycle-schemas.ts';
 import { type Selection, selectNamedData } from './named-data.ts';
 import { removeServices } from './remove-services.ts';
@@ -45,7 +45,6 @@ export async function takeDown(
   }
   const isInUse = whyFoldersStay(api.driver.peer.state(), tasks);
   if (isInUse !== undefined) throw new TaskOrgError('refused', isInUse);
-  if (timeout !== undefined) expectOrders(api, 'a timeout');
   const warnings = joinerWarnings(api.driver.peer.state(), tasks);
   // The holders of an adoption have a partial copy, which needs no backup.
   const isAdopting = adoptionPhase(api.driver.peer.state(), { stack: name }) === 'copying';

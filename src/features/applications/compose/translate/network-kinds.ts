@@ -14,7 +14,6 @@ type Network = NonNullable<ComposeFile['networks']>[string];
 const OBSTACLES: Record<NonNullable<StackNetwork['obstacle']>, string> = {
   deployed:
     'the stack was deployed without that; to change it, give the network x-task-org: {enforce: true}, or false to hide this warning',
-  'earlier-release': 'a machine runs an earlier release; upgrade all machines first',
   'no-service-network': 'no machine is on the service network; see task-org network status',
   strategy: 'a strategy does not support that; deploy the file with task-org up',
 };

@@ -80,8 +80,8 @@ export async function offerGrants(
     if (isWanted || asks) return await grant(client, offers, isWanted).then(() => true);
   } catch (error) {
     if (isWanted) throw error;
-    // The peer runs an earlier release, or the token is a viewer's.
-    if (hasCode(error, 'not_found', 'forbidden')) return false;
+    // The token is a viewer's.
+    if (hasCode(error, 'forbidden')) return false;
     note(escapeLine((error as Error).message));
   }
   note('Some stacks have access that a push does not have. So that their commits are not held: task-org git grant');

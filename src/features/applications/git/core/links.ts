@@ -45,7 +45,7 @@ export const recordComparison = defineCommand({
     ...COMPARISON_FIELDS,
     revision: Type.Optional(Whole()),
     deployed: Type.Optional(Deployed),
-    /** The stack waits for an obstacle whose end only another try can detect. Since version 14. */
+    /** The stack waits for an obstacle whose end only another try can detect. */
     isRetried: Type.Optional(Type.Literal(true)),
   }),
   apply: (change, { stack, stamp, revision, deployed, isRetried, ...result }) =>

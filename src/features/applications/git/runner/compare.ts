@@ -47,7 +47,7 @@ function unsetBefore(stack: string, stored: StoredProject | undefined): string[]
 }
 
 /** Plans the deployment of a stack's files in git. Nothing in the cluster changes before `upload`. */
-export async function compare({ source, known, deployed, choices, isUpgraded }: Requests['compare']) {
+export async function compare({ source, known, deployed, choices }: Requests['compare']) {
   // Each stack gets a checkout of its own, because its binds are changed in place.
   const [checkout, client] = [await Checkout.create(source), clientOf(source)];
   const files = await GitProject.open(client, checkout, known);
@@ -56,7 +56,7 @@ export async function compare({ source, known, deployed, choices, isUpgraded }: 
   const { binds: mounted } = await files.load(client);
   const [digest, before] = [files.digest(), files.view?.project];
   const binds = new Deliveries(client, checkout, files);
-  for (const bind of mounted) await binds.add(bind, isUpgraded);
+  for (const bind of mounted) await binds.add(bind);
   const asked = new Set<string>();
   const flags = { ...choices, ignoresTimes: true, onQuestion: (question: string) => asked.add(question) };
   const edit = await checkout.decrypting(() =>
@@ -109,7 +109,7 @@ export async function compare({ source, known, deployed, choices, isUpgraded }: 
       ...(binds.undelivered.size > 0 && {
         undelivered: [...binds.undelivered].map(([name, { real }]) => ({ name, digest: files.digest([[name, real]]) })),
       }),
-      ...(isUpgraded && formerDirectory !== undefined && formerDirectory.length <= 1024 && { formerDirectory }),
+      ...(formerDirectory !== undefined && formerDirectory.length <= 1024 && { formerDirectory }),
     },
     changesTasks: plan.steps.some(isChange),
     // A rollback to a spec without a seed leaves the later files in an adopted folder.

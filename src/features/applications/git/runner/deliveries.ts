@@ -44,12 +44,9 @@ export class Deliveries {
     this.#files = files;
   }
 
-  /** `mayDeliverAdopted` is false while a machine runs a release that would take git's files for the whole adopted folder. */
-  async add(bind: Bind, mayDeliverAdopted: boolean): Promise<void> {
-    const { name, real, volume, isAdopted } = bind;
+  async add(bind: Bind): Promise<void> {
+    const { name, real, volume, obstacle: reason } = bind;
     const seed = volume === undefined ? undefined : this.#files.view?.seeds[volume];
-    const reason =
-      bind.obstacle ?? (isAdopted && !mayDeliverAdopted ? 'some machine runs an earlier release' : undefined);
     if (volume !== undefined && reason === undefined && (await this.#deliver(bind, volume, seed))) return;
     if (volume !== undefined && seed !== undefined) this.kept.set(volume, seed);
     if (reason !== undefined && hasContent(this.#checkout, real)) this.undelivered.set(name, { real, reason });

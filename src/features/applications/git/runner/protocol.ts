@@ -38,15 +38,13 @@ export interface Requests {
     source: Source;
     patterns: readonly string[];
     known: readonly KnownStack[];
-    cluster?: OtherStacks | undefined;
+    cluster: OtherStacks;
   };
-  /** `isUpgraded`: the cluster supports `DELIVERY_VERSION`. */
   compare: {
     source: Source;
     known: KnownStack;
     deployed?: Deployed | undefined;
     choices: Choices;
-    isUpgraded: boolean;
   };
   /** Uploads the binds of the stack that was compared last. */
   upload: object;

@@ -96,14 +96,12 @@ export async function scan({ source, patterns, known, cluster }: Requests['scan'
   const names = assignNames(candidates, {
     repository: basename(checkout.root),
     known,
-    foreign: [],
-    deployed: [],
     ...cluster,
   });
   const stacks: FoundStack[] = [];
   for (const { path, declared } of candidates) {
     const stack = names.get(path);
-    if (stack === undefined || (stack !== declared && cluster === undefined)) {
+    if (stack === undefined) {
       warnings.push(`${path} is ignored, since another folder is the stack ${declared}; give it another name:`);
       continue;
     }

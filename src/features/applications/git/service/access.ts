@@ -3,20 +3,13 @@ import { sameValue } from '#core/state/stable.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { shortList } from '#model/short-list.ts';
-import {
-  type ApiContext,
-  commitAndApply,
-  expectOk,
-  expectVersion,
-  metaOf,
-  type Permit,
-} from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf, type Permit } from '#services/api/context.ts';
 import { fields, type Routes, route } from '#services/api/openapi.ts';
 import { StackParams } from '#features/applications/compose/schemas.ts';
 import { missingAccess, presentAccess, principalOf, type StackLookups } from '#features/cluster/api-access/service.ts';
 import { setGrant } from '../core/grants.ts';
 import { linksOf } from '../core/link-state.ts';
-import { Access, GRANTS_VERSION, type Link, links } from '../model.ts';
+import { Access, type Link, links } from '../model.ts';
 import { AccessView } from '../schemas.ts';
 
 // The rights of a push: those of a token for the repository's stacks, and what an operator has granted to the stack.
@@ -43,7 +36,6 @@ export function grantRoutes(app: Routes, api: ApiContext, lookups: StackLookups)
   const accessOf = (stack: string, link: Link): string[] =>
     presentAccess(scopeOf(state(), lookups, stack, link), stack);
   async function commit(stack: string, access: string[], by: string): Promise<object> {
-    expectVersion(api, GRANTS_VERSION, 'a grant');
     expectOk(await api.driver.readCurrent(), `stack ${stack}`);
     const link = links.get(state(), stack);
     if (link !== undefined && access.length > 0 && !sameValue(access, accessOf(stack, link)))

@@ -1,12 +1,11 @@
 import { join } from 'node:path';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode } from '#model/errors.ts';
 import { type ApiContext, commitAndApply, metaOf, type Permit } from '#services/api/context.ts';
 import { presentRevision } from '#features/applications/compose/core.ts';
 import { stacks, stackTasks } from '#features/applications/compose/model.ts';
 import { deployEdit, type Handover } from '#features/applications/compose/service.ts';
 import { isStopped } from '#features/applications/stack-updates/core.ts';
-import { RETRIES_VERSION, UPDATE_DEFAULTS } from '#features/applications/stack-updates/model.ts';
+import { UPDATE_DEFAULTS } from '#features/applications/stack-updates/model.ts';
 import { whyWaiting } from '#features/applications/stack-updates/service.ts';
 import type { StackLookups } from '#features/cluster/api-access/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
@@ -15,7 +14,7 @@ import { deployCommit, recordComparison } from '../core/links.ts';
 import { decide } from '../core/decision.ts';
 import { sealDifference } from '../credentials.ts';
 import { describeError, mayPass } from '../errors.ts';
-import { DELIVERY_VERSION, fitted, type Link } from '../model.ts';
+import { fitted, type Link } from '../model.ts';
 import type { Answers, KnownStack, Source } from '../runner/protocol.ts';
 import { permitOfPush } from './access.ts';
 import type { Runner } from './runner.ts';
@@ -104,20 +103,17 @@ function updateOf({ api }: Round, link: Link) {
   return { request, ...(windowEnd !== undefined && { windowEnd }) };
 }
 
-/** The result for an obstacle outside git. Peers of earlier releases cannot store a retry. */
-const obstructed = ({ driver }: ApiContext, reason: string): ComparisonResult =>
-  clusterSupports(driver.peer.state(), RETRIES_VERSION)
-    ? { state: 'waiting', reason, isRetried: true }
-    : { state: 'invalid', reason };
+/** The result for an obstacle outside git. */
+const obstructed = (reason: string): ComparisonResult => ({ state: 'waiting', reason, isRetried: true });
 
 /** Only a mistake in the commit's files is final. Whatever else the cluster refuses depends on its state, which may change. */
 export function resultOfError(api: ApiContext, stack: string, link: Link, error: unknown): ComparisonResult {
   const reason = fitted(describeError(error));
-  if (mayPass(error)) return link.retry ? obstructed(api, reason) : { state: 'pending', reason };
+  if (mayPass(error)) return link.retry ? obstructed(reason) : { state: 'pending', reason };
   if (hasCode(error, 'invalid_input', 'too_large')) return { state: 'invalid', reason };
   // Another stack may have taken its turn since `whyNotNow`.
   const busy = hasCode(error, 'refused') && link.retry === undefined ? whyWaiting(api, stack) : undefined;
-  return busy === undefined ? obstructed(api, reason) : { state: 'waiting', reason: fitted(busy) };
+  return busy === undefined ? obstructed(reason) : { state: 'waiting', reason: fitted(busy) };
 }
 
 /** Returns the result to record, or undefined if the deployment has recorded one. */
@@ -131,7 +127,6 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Compar
     known: knownStack(stack, link),
     deployed: link.deployed,
     choices,
-    isUpgraded: clusterSupports(state(), DELIVERY_VERSION),
   });
   // The cluster's variables may select other files than at the scan. The next round scans again.
   if (found.after.digest !== link.latest.digest) return { state: 'pending', reason: 'its inputs have changed' };
@@ -144,7 +139,7 @@ async function carryOut(round: Round, stack: string, link: Link): Promise<Compar
     return decision.state === 'failed'
       ? { state: 'failed', reason: link.reason || 'its update is paused', difference }
       : { state: 'deployed', reason: '' };
-  if (decision.action === 'refuse') return obstructed(api, fitted(decision.reason));
+  if (decision.action === 'refuse') return obstructed(fitted(decision.reason));
   if (decision.action === 'hold')
     return { state: 'held', reason: '', questions: decision.questions, difference, notes };
   const obstacle = decision.action === 'deploy' ? whyNotNow(api, stack, link) : undefined;

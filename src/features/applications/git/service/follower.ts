@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { nodeName } from '#services/api/views.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode } from '#model/errors.ts';
 import { stacks } from '#features/applications/compose/model.ts';
 import { activeUpdates } from '#features/applications/stack-updates/model.ts';
@@ -11,16 +10,7 @@ import { hasServices, isDown, isRetryDue, linksOf, needsComparison } from '../co
 import { recordPoll } from '../core/repositories.ts';
 import { openCredentials } from '../credentials.ts';
 import { describeError } from '../errors.ts';
-import {
-  type FetchState,
-  fetchStates,
-  fitted,
-  GRANTS_VERSION,
-  type Link,
-  links,
-  type Repository,
-  repositories,
-} from '../model.ts';
+import { type FetchState, fetchStates, fitted, type Link, links, type Repository, repositories } from '../model.ts';
 import type { OtherStacks } from '../runner/protocol.ts';
 import { Clone } from './clone.ts';
 import { type Dependencies, deployStack, knownStack, whyNotNow } from './deploy-stack.ts';
@@ -36,8 +26,7 @@ export interface Paths {
   readonly clones: string;
 }
 
-function otherStacks(state: ClusterState, repository: string): OtherStacks | undefined {
-  if (!clusterSupports(state, GRANTS_VERSION)) return undefined;
+function otherStacks(state: ClusterState, repository: string): OtherStacks {
   return {
     foreign: [...links.all(state)].flatMap(([stack, link]) => (link.repository === repository ? [] : stack)),
     deployed: [...stacks.all(state)].flatMap(([name, { source }]) =>

@@ -2,25 +2,15 @@ import { Type } from 'typebox';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { Null } from '#model/record-schemas.ts';
-import { type ApiContext, commitAndApply, expectOk, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { StackParams } from '#features/applications/compose/schemas.ts';
-import { expectPrecautions } from '#features/applications/stack-updates/service.ts';
 import { principalOf, webhookRoutes } from '#features/cluster/api-access/service.ts';
 import { approve, importLink, setPolicy, unlink } from '../core/links.ts';
 import { putRepository, removeRepository, requestPoll } from '../core/repositories.ts';
 import { viewLink, viewLinkInDetail } from '../core/views.ts';
 import { openDifference } from '../credentials.ts';
-import {
-  fetchStates,
-  GIT_VERSION,
-  GRANTS_VERSION,
-  Link,
-  links,
-  Policy,
-  RepositoryName,
-  repositories,
-} from '../model.ts';
+import { fetchStates, Link, links, Policy, RepositoryName, repositories } from '../model.ts';
 import { Approval, GitView, LinkDetail, NewRepository, RepositoryChange, RepositoryView } from '../schemas.ts';
 import { checkPolicy, failedAddition, viewRepository, withChange } from './settings.ts';
 
@@ -29,12 +19,8 @@ const Done = Type.Object({});
 
 export function gitRoutes(app: Routes, api: ApiContext): void {
   const { state } = api.driver.peer;
-  const current = async (what: string): Promise<void> => {
-    expectVersion(api, GIT_VERSION, 'following a repository');
-    expectOk(await api.driver.readCurrent(), what);
-  };
   const commit = async (what: string, command: Command): Promise<object> => {
-    await current(what);
+    expectOk(await api.driver.readCurrent(), what);
     await commitAndApply(api, what, command);
     return {};
   };
@@ -45,9 +31,7 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
   }
   async function put(name: string, change: RepositoryChange, isNew: boolean): Promise<RepositoryView> {
     const what = `repository ${name}`;
-    await current(what);
-    if (change.variables ?? change.envFiles) expectVersion(api, GRANTS_VERSION, "a repository's variables");
-    expectPrecautions(api, change.policy);
+    expectOk(await api.driver.readCurrent(), what);
     const before = isNew ? failedAddition(state(), name) : findRepository(name);
     const replaces = before && fetchStates.get(state(), name)?.version;
     const repository = await withChange(api, name, before, change);
@@ -128,7 +112,6 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
       body: fields({ policy: Null(Policy) }),
     }),
     ({ params: { name: stack }, body: { policy } }) => {
-      expectPrecautions(api, policy ?? {});
       checkPolicy(policy ?? {}, api.clock.wall());
       return commit(`stack ${stack}`, setPolicy.create(metaOf(api), { stack, policy }));
     },
@@ -143,9 +126,6 @@ export function gitRoutes(app: Routes, api: ApiContext): void {
     route('admin', "Import a stack's link from an export; an existing one is kept", Done, {
       body: fields({ stack: StackParams.properties.name, link: Type.Omit(Link, ['difference']) }),
     }),
-    ({ body }) => {
-      expectPrecautions(api, body.link.policy);
-      return commit(`stack ${body.stack}`, importLink.create(metaOf(api), body));
-    },
+    ({ body }) => commit(`stack ${body.stack}`, importLink.create(metaOf(api), body)),
   );
 }

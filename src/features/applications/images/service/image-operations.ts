@@ -3,7 +3,6 @@ import { type Static, Type } from 'typebox';
 import type { Peer } from '#core/peer/peer.ts';
 import { referencedImages, relevanceRank } from '#core/state/image-references.ts';
 import { readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { frame, splitFrames } from '#model/framing.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -22,8 +21,6 @@ const METHOD_BRING = 'image.bring';
 const METHOD_LIST = 'image.list';
 const LIST_TIMEOUT_MS = 10_000;
 const MAX_LISTED = 8192;
-/** What peers before records version 9 accept. */
-const MAX_LISTED_BEFORE_9 = 1024;
 const MAX_REFERENCES = 256;
 const MAX_LIST_BYTES = LIMITS.rpcFrameBytes * 0.75;
 
@@ -55,7 +52,7 @@ export interface ImageOperations {
 }
 
 /** As much as one answer holds, the most relevant first. An image with many tags takes several entries. */
-export function fitList(images: readonly LocalImage[], referenced: ReadonlySet<string>, maxEntries: number) {
+export function fitList(images: readonly LocalImage[], referenced: ReadonlySet<string>) {
   const rankOf = relevanceRank(referenced);
   const entries = images.flatMap((image) => {
     const parts = image.references.length === 0 ? [[]] : [...slices(image.references, MAX_REFERENCES)];
@@ -67,7 +64,7 @@ export function fitList(images: readonly LocalImage[], referenced: ReadonlySet<s
   let bytes = 0;
   return entries
     .sort((a, b) => a.rank - b.rank)
-    .slice(0, maxEntries)
+    .slice(0, MAX_LISTED)
     .map(({ entry }) => entry)
     .filter((entry) => (bytes += JSON.stringify(entry).length) <= MAX_LIST_BYTES);
 }
@@ -111,8 +108,7 @@ export function createImageOperations(deps: {
 
   async function serveList(signal: AbortSignal): Promise<Uint8Array> {
     const images = await localList(signal);
-    const maxEntries = clusterSupports(peer.state(), 9) ? MAX_LISTED : MAX_LISTED_BEFORE_9;
-    return encode(fitList(images, referencedImages(peer.state(), peer.pending().values()), maxEntries));
+    return encode(fitList(images, referencedImages(peer.state(), peer.pending().values())));
   }
 
   return {

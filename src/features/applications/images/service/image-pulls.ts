@@ -3,7 +3,6 @@ import { encode } from '@ipld/dag-cbor';
 import { peerName } from '#core/state/peer-name.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
 import { readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { currentPins, ImageVersion } from '#model/image-pin.ts';
@@ -13,7 +12,7 @@ import type { Clock } from '#ports/clock.ts';
 import type { ImageStore } from '#ports/images.ts';
 import type { ByteStream, Transport } from '#ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME } from '#services/remote/stream-frames.ts';
-import { PULL_TIMES_SINCE, pullTimes, recordPull } from '../core.ts';
+import { pullTimes, recordPull } from '../core.ts';
 import type { PullRequest, PullResult } from '../schemas.ts';
 import { choosePins, type TaggedImage } from './choose-pins.ts';
 import { Wanted } from './image-exchange.ts';
@@ -96,8 +95,7 @@ export class ImagePulls {
           });
     }
     if (pulled.length === 0) throw new TaskOrgError('no_runtime', 'no machine in reach has a Docker Engine');
-    if (!keepsHeldPins && clusterSupports(peer.state(), PULL_TIMES_SINCE))
-      await driver.propose(recordPull.create({ by: peer.self, at: clock.wall() }, { key }));
+    if (!keepsHeldPins) await driver.propose(recordPull.create({ by: peer.self, at: clock.wall() }, { key }));
     const isNew = pulled.some(({ fingerprint }) => !before.some((one) => one.fingerprint === fingerprint));
     const words = `${image} ${isNew ? 'was pulled' : 'is up to date'} (${pulled.map(({ id }) => shortImageId(id)).join(', ')})`;
     return { words, warnings: [...warnings, ...(await this.#notFollowing(image, pulled))] };

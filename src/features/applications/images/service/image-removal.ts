@@ -17,8 +17,6 @@ import { specsInUse } from '#features/applications/rolling-updates/model.ts';
 // Removes images on request. Each machine decides for itself, from current records and its own containers.
 
 const METHOD_REMOVE = 'image.remove';
-/** The records version from which every peer serves it. */
-export const REMOVAL_SINCE = 9;
 const REMOVE_TIMEOUT_MS = 50_000;
 /** The containers of a removed task are deleted in the background. */
 const LEFTOVER_WAIT_MS = 15_000;

@@ -2,10 +2,9 @@ import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
 import type { Peer } from '#core/peer/peer.ts';
 import { readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
-import { IMAGE_PINS_SINCE, ImageVersion, pinnedReference } from '#model/image-pin.ts';
+import { ImageVersion, pinnedReference } from '#model/image-pin.ts';
 import { isTag, shortImageId } from '#model/image-reference.ts';
 import { bestFor } from '#model/platform.ts';
 import { checker } from '#model/record-schemas.ts';
@@ -107,7 +106,7 @@ export function createImageTags(deps: Dependencies): ImageTags {
   };
 
   const push: ImageTags['push'] = async (image, to, onProgress, signal) => {
-    const found = clusterSupports(peer.state(), IMAGE_PINS_SINCE) && isTag(image) ? await survey(image) : [];
+    const found = isTag(image) ? await survey(image) : [];
     const { arch, emulates } = peer.facts().get(to) ?? {};
     if (arch === undefined) throw new TaskOrgError('unreachable', 'the machine has not reported its architecture yet');
     const wanted =

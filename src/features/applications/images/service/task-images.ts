@@ -1,9 +1,7 @@
 import type { DesiredReplica } from '#core/reconcile/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import {
   currentPins,
-  IMAGE_PINS_SINCE,
   type ImagePin,
   MAX_PLATFORMS,
   pinFor,
@@ -56,13 +54,9 @@ export class TaskImages {
     return pinFor(spec, arch) ?? pinFor(spec, arch, emulates());
   }
 
-  #canPin(spec: TaskSpec): boolean {
-    return spec.runtime === 'docker' && clusterSupports(this.#deps.driver.peer.state(), IMAGE_PINS_SINCE);
-  }
-
   /** `spec`, which replaces `before`, with the pins that its tag resolves to now. None if no machine has it. */
   async resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> {
-    if (!this.#canPin(spec)) return spec;
+    if (spec.runtime !== 'docker') return spec;
     const old = before?.image === spec.image ? before.imagePins : [];
     // An unpinned task's containers may run any version of the tag, so the machines that run them choose the pin.
     if (old === undefined) return spec;
@@ -128,7 +122,7 @@ export class TaskImages {
   async pin(replica: DesiredReplica, signal: AbortSignal, onProgress: OnTransfer): Promise<DesiredReplica> {
     const { driver, arch } = this.#deps;
     const { spec } = replica;
-    if (!this.#canPin(spec) || this.#pinHere(spec) !== undefined) return replica;
+    if (spec.runtime !== 'docker' || this.#pinHere(spec) !== undefined) return replica;
     const pins = await this.#missingPins(spec, signal, onProgress);
     await this.#commit(replica, pins, signal);
     const task = driver.peer.state().tasks.get(replica.taskId);
@@ -187,7 +181,7 @@ export class TaskImages {
     const { peer } = driver;
     for (const { taskId } of [...(peer.state().assignments.get(peer.self)?.values() ?? [])]) {
       const task = peer.state().tasks.get(taskId);
-      if (task === undefined || !this.#canPin(task.spec) || this.#pinHere(task.spec) !== undefined) continue;
+      if (task === undefined || task.spec.runtime !== 'docker' || this.#pinHere(task.spec) !== undefined) continue;
       const running = await catalog.runningImage(taskId, task.specVersion, signal);
       if (
         running === undefined ||

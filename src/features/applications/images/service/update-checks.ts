@@ -18,8 +18,6 @@ import { firingOf } from '#features/compute/jobs/core.ts';
 import { checkSchedule, imageChecks, isChecked, recordCheck, runningPins, setSchedule } from '../core/updates.ts';
 import { type CheckFailure, CheckOutcome, Comparison, MAX_COMPARED, MAX_DETAIL_LENGTH } from '../model.ts';
 import type { Question } from './registry-comparison.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
 
 // Runs checks for newer images: chooses the machine that asks each registry, and records the outcomes.
 
@@ -63,8 +61,12 @@ export function createUpdateChecks(deps: Dependencies) {
     const { registryEndpoints } = await import('#adapters/docker/images/registry-endpoints.ts');
     const { compareWithRegistry } = await import('./registry-comparison.ts');
     const endpoints = await registryEndpoints(registryOf(question.reference), await engineInfo(signal));
-    const engineDigest = clusterSupports(peer.state(), OPERATIONS_VERSION) ? deps.engineDigest : undefined;
-    return await compareWithRegistry(question, endpoints, { login, wall: clock.wall(), engineDigest }, signal);
+    return await compareWithRegistry(
+      question,
+      endpoints,
+      { login, wall: clock.wall(), engineDigest: deps.engineDigest },
+      signal,
+    );
   }
 
   async function compareOn(node: NodeId, question: Question, signal: AbortSignal): Promise<CheckOutcome | null> {

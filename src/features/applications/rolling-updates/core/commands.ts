@@ -68,7 +68,7 @@ const Step = Type.Union([
   Closed({ action: Type.Literal('replace'), slots: Slots }),
   Closed({ action: Type.Literal('complete') }),
   Closed({ action: Type.Literal('fail'), reason: Str(MAX_MESSAGE), unstarted: Type.Optional(Slots) }),
-  // What a later master could no longer see. Since version 9. Only earlier releases list slots in `started` and `unstarted`.
+  // What a later master could no longer see. Only earlier releases list slots in `started` and `unstarted`.
   Closed({ action: Type.Literal('observe'), started: Slots, hasServed: Type.Boolean() }),
 ]);
 export type Step = Static<typeof Step>;
@@ -88,8 +88,7 @@ export const advanceRollout = defineCommand({
         rollouts.put(change, task.id, { ...rollout, started, ...(step.hasServed && { hasServed: true }) });
       } else {
         const status = task.update?.status === 'rolling-back' ? 'rolled-back' : 'completed';
-        const hasRecovered =
-          task.update?.status === 'paused' && logHasReached(change.state, NO_DATA_ROLLBACK_VERSION);
+        const hasRecovered = task.update?.status === 'paused' && logHasReached(change.state, NO_DATA_ROLLBACK_VERSION);
         const done = finish(change, task, status, hasRecovered ? '' : (task.update?.message ?? ''));
         record(change, done, `rollout.${status}`, `revision ${revision} is rolled out`);
       }
@@ -252,7 +251,7 @@ export function checkKeptData(state: ClusterState, { revision, backups }: Revisi
 
 /**
  * With data, spec and backups change in one entry, so neither version ever starts on the other's data. `untouched`: slots that
- * never left the target revision, and so keep their data. Since version 9.
+ * never left the target revision, and so keep their data.
  */
 export const rollBackTask = defineCommand({
   name: 'task.rollback',

@@ -233,13 +233,10 @@ const Step = Type.Union([
   Closed({ action: Type.Literal('revert') }),
   Closed({ action: Type.Literal('restart'), task: StackName }),
   Closed({ action: Type.Literal('retry') }),
-  // The steps `lend` and `back-up` exist since version 12.
   Closed({ action: Type.Literal('lend') }),
   Closed({ action: Type.Literal('back-up'), newBackup: Type.Enum(['due', 'taken']) }),
-  // This step exists since version 13, and `isAfterError` since version 14.
   Closed({ action: Type.Literal('postpone'), reason: Reason, isAfterError: Type.Optional(Type.Literal(true)) }),
   Closed({ action: Type.Literal('end'), state: UpdateState, reason: Reason }),
-  // These two steps exist since version 14.
   TriedStep,
   Closed({ action: Type.Literal('wait'), waiting: Waiting }),
 ]);

@@ -3,10 +3,8 @@ import { lastHolder } from '#core/state/apply-slots.ts';
 import { exposureOf } from '#core/state/exposure.ts';
 import { replacementOf } from '#core/state/replacements.ts';
 import type { MoveCause } from '#model/cause.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { monoMs } from '#model/ids.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { isActive, type SlotRecord, type TaskRecord } from '#model/records.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import { cronController } from '#features/compute/jobs/core.ts';
@@ -145,9 +143,8 @@ function whyInterrupted(view: View): string | undefined {
 }
 
 /** A failover starts from the newest backup, so the new versions' data is backed up before clients are admitted. */
-function admit({ ctx, applied }: View): Step | undefined {
-  const needsBackup = !applied.isRolling && clusterSupports(ctx.state, OPERATIONS_VERSION);
-  if (!needsBackup || applied.newBackup === 'taken') return { action: 'open' };
+function admit({ applied }: View): Step | undefined {
+  if (applied.isRolling || applied.newBackup === 'taken') return { action: 'open' };
   return applied.newBackup === undefined ? { action: 'back-up', newBackup: 'due' } : undefined;
 }
 

@@ -1,7 +1,5 @@
 import { exposureOf } from '#core/state/exposure.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { writesData } from '#features/applications/rolling-updates/core.ts';
 import { needsPolicy } from './lent-policies.ts';
@@ -10,7 +8,7 @@ import { dataElsewhere, heldBack, whichDataIsReached } from './reach.ts';
 import { describeElsewhere } from './text.ts';
 
 function pauseCauses(state: ClusterState, tasks: readonly TaskRecord[], updated: readonly TaskRecord[]): string[] {
-  const elsewhere = clusterSupports(state, OPERATIONS_VERSION) && dataElsewhere(state, updated);
+  const elsewhere = dataElsewhere(state, updated);
   if (elsewhere) return [`since it may change ${describeElsewhere(elsewhere.map(({ spec }) => spec.name))}`];
   const reached = !tasks.some(writesData) && whichDataIsReached(state, updated);
   if (reached) return [`since it may change ${reached}`];

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from '#model/record-schemas.ts';
-import { type ApiContext, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { DeploymentId } from '#features/applications/compose/model.ts';
 import {
@@ -19,16 +19,8 @@ import {
 } from '#features/applications/compose/service.ts';
 import type { VolumeTransfers } from '#features/data/project-volumes/service.ts';
 import { beginEdit } from '../core/commands.ts';
-import {
-  activeUpdates,
-  EDITS_VERSION,
-  endedUpdates,
-  Timing,
-  UPDATE_DEFAULTS,
-  UpdateRequest,
-  UpdateView,
-} from '../model.ts';
-import { expectPrecautions, viewUpdate } from './routes.ts';
+import { activeUpdates, endedUpdates, Timing, UPDATE_DEFAULTS, UpdateRequest, UpdateView } from '../model.ts';
+import { viewUpdate } from './routes.ts';
 
 // The two ways to deploy a stack, as updates. They take the same bodies, without the options that start or stop services.
 
@@ -67,8 +59,6 @@ export function editRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfer
     options: Static<typeof Options> | undefined,
     deploy: (handover: Handover) => Promise<T>,
   ): Promise<T & { update?: UpdateView }> {
-    expectVersion(api, EDITS_VERSION, 'an update with new files');
-    expectPrecautions(api, options);
     const { monitorMs, waitTimeoutMs } = UPDATE_DEFAULTS;
     let id: string | undefined;
     const command: Handover['command'] = (deployment) => {

@@ -1,10 +1,10 @@
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
 import type { ClusterState } from '#core/state/types.ts';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { Closed } from '#model/record-schemas.ts';
 import { didYouMean } from '#model/suggest.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { expectNoTestStack } from '#services/api/expect-no-test-stack.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
 import { StackParams as params } from '#features/applications/compose/schemas.ts';
@@ -15,12 +15,9 @@ import { serviceName, servicesOf, whyExcluded } from '../core/plan.ts';
 import {
   activeUpdates,
   endedUpdates,
-  type Precautions,
   Schedule,
   Timing,
-  TRIALS_VERSION,
   UPDATE_DEFAULTS,
-  UPDATES_VERSION,
   type Update,
   UpdateRequest,
   UpdatesView,
@@ -84,11 +81,6 @@ function expectServices(state: ClusterState, stack: string, names: readonly stri
   }
 }
 
-export function expectPrecautions(api: ApiContext, options: Static<typeof Precautions> = {}): void {
-  if (options.try !== undefined) expectVersion(api, TRIALS_VERSION, 'a trial of an update');
-  if (options.minAgeMs !== undefined) expectVersion(api, TRIALS_VERSION, 'a minimum age of images');
-}
-
 const timing = Type.Partial(Timing).properties;
 const StartBody = Closed({ ...Type.Omit(UpdateRequest, ['minAgeMs']).properties, ...timing });
 const ScheduleBody = Closed({ ...Type.Partial(Schedule).properties, cron: Schedule.properties.cron });
@@ -100,7 +92,6 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
   const { state } = api.driver.peer;
   const { windowMs, ...defaults } = UPDATE_DEFAULTS;
   async function change(name: string, create: () => Command): Promise<UpdatesView> {
-    expectVersion(api, UPDATES_VERSION, 'compose update');
     await api.driver.readCurrent();
     expectNoTestStack(state(), name);
     // This call throws for an unknown stack.
@@ -119,7 +110,6 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
     route('operator', "Begin to update a stack's images", UpdatesView, { params, body: StartBody }),
     ({ params: { name }, body }) =>
       change(name, () => {
-        expectPrecautions(api, body);
         expectServices(state(), name, body.services ?? []);
         return beginUpdate.create(metaOf(api), { stack: name, request: { ...defaults, ...body } });
       }),
@@ -134,7 +124,6 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
     '/stacks/:name/updates/schedule',
     route('operator', "Update a stack's images on a schedule", UpdatesView, { params, body: ScheduleBody }),
     ({ params: { name }, body }) => {
-      expectPrecautions(api, body);
       const schedule = { ...defaults, windowMs, timezone: 'UTC', ...body };
       const nextAt = firstFiring(schedule, api.clock.wall());
       return change(name, () =>

@@ -8,7 +8,6 @@ import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { currentPins, imageFor, releasePins, replacesImage } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { hasEnded, isActive, type TaskRecord } from '#model/records.ts';
 import type { TrialResult } from '#model/test-stacks.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
@@ -50,7 +49,6 @@ import {
   endedUpdates,
   fitted,
   isAt,
-  RETRIES_VERSION,
   STOPPED_SERVICES_VERSION,
   type Update,
 } from '../model.ts';
@@ -96,9 +94,8 @@ export const end = (work: Work, state: Update['state'], reason: string): Promise
 
 /** Skips a commit's update so that its follower begins it again. Resolves with false for any other update. */
 export async function postpone(work: Work, reason: string, isAfterError = false): Promise<boolean> {
-  const { api, update } = work;
+  const { update } = work;
   if (update.state !== 'preparing' || update.edit?.commit === undefined) return false;
-  if (isAfterError && !clusterSupports(api.driver.peer.state(), RETRIES_VERSION)) return false;
   await propose(work, { action: 'postpone', reason: fitted(reason), ...(isAfterError && { isAfterError }) });
   return true;
 }
@@ -339,7 +336,7 @@ async function applyVersions(work: Work, { specs, basis }: Versions): Promise<st
   const isAsPlanned = basis === stackVersion(state(), stack) && (update.edit || repinned.length === specs.length);
   const obstacle = whyWaiting(api, stack, touched) ?? (isAsPlanned ? undefined : 'the stack was changed');
   if (obstacle !== undefined) return obstacle;
-  const elsewhere = clusterSupports(state(), OPERATIONS_VERSION) ? dataElsewhere(state(), touched) : undefined;
+  const elsewhere = dataElsewhere(state(), touched);
   // A stopped database counts too: it may be started during a rolling update.
   const hasData =
     [...servicesOf(state(), stack), ...edited].some(writesData) &&

@@ -1,7 +1,6 @@
 import { taskNamed } from '#core/state/task-named.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { COPIES_VERSION } from '#model/test-stacks.ts';
-import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { ApiContext } from '#services/api/context.ts';
 import type { AgentBlobs } from '#storage/blobs/open-blobs.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
 import type { LinkToApp } from '#features/cluster/api-access/service.ts';
@@ -18,7 +17,6 @@ export interface TestStackContext {
 }
 
 export function expectRealStack(api: ApiContext, stack: string): void {
-  expectVersion(api, COPIES_VERSION, 'task-org try');
   const state = api.driver.peer.state();
   const owner = stackTasks(state, stack).length === 0 ? taskNamed(state, stack)?.spec.stack : undefined;
   if (owner !== undefined)

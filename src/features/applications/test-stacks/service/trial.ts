@@ -85,7 +85,7 @@ async function watch(api: ApiContext, name: string, trial: Trial): Promise<numbe
   }
 }
 
-/** Earlier releases do not know the field. */
+/** Release 0.8.0 does not know the field. */
 const faultField = ({ driver }: ApiContext, fault: NonNullable<TrialResult['fault']>): Pick<TrialResult, 'fault'> =>
   clusterSupports(driver.peer.state(), CHECK_FAULT_VERSION) ? { fault } : {};
 

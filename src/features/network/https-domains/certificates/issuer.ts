@@ -5,7 +5,6 @@ import { keyRotations } from '#core/state/key-rotations.ts';
 import { digestOf } from '#core/state/stable.ts';
 import type { CommandDescriptor } from '#core/state/types.ts';
 import { pollUntil } from '#driver/retry.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '#services/api/context.ts';
 import { loadClusterCa } from '#features/cluster/api-access/service.ts';
@@ -32,7 +31,7 @@ import {
   type Order,
 } from '../core/certificates.ts';
 import { hookOutcome } from '../core/hook.ts';
-import { DNS_VALIDATION_VERSION, type DomainSettings, settingsOf } from '../model.ts';
+import { type DomainSettings, settingsOf } from '../model.ts';
 import type { AskProxies } from '../service/reports.ts';
 import { OrderFailure, type Problem, refusal, txtFailure, unreachable, validationFailure } from './causes.ts';
 import { bindingOf, providerVariables, UnusableSecret } from './credentials.ts';
@@ -47,7 +46,6 @@ const HOOK_WAIT_MS = { name: 30_000, challenge: 300_000 } as const;
 /** A master that cannot see public DNS waits this long for a TXT record, and then asks the CA anyway. */
 const UNSEEN_TXT_WAIT_MS = 120_000;
 const TXT_POLL_MS = 2000;
-const RELEASED_KINDS = ['no-address', 'points-elsewhere', 'port-closed', 'needs-hook', 'ca-refused', 'ca-unreachable'];
 /** After an error that could not be recorded. */
 const ERROR_PAUSE_MS = 30_000;
 const NO_HOOK =
@@ -269,9 +267,7 @@ export class CertificateIssuer {
             ? error
             : unreachable(acmeUrl, error as Error);
       const { kind, message, retryAfterMs, endsOrder } = failure;
-      const isKnown = RELEASED_KINDS.includes(kind) || clusterSupports(this.#state(), DNS_VALIDATION_VERSION);
-      const cause = { kind: isKnown ? kind : 'ca-refused', message, retryAfterMs } as const;
-      const { placed, ...order } = afterFailure(current(), cause, clock.wall());
+      const { placed, ...order } = afterFailure(current(), { kind, message, retryAfterMs }, clock.wall());
       await this.#record(attempt, { order: { ...order, ...(placed && !endsOrder && { placed }) } });
     } finally {
       await withdraw?.();

@@ -2,14 +2,14 @@ import { hash, X509Certificate } from 'node:crypto';
 import { Type } from 'typebox';
 import { TaskOrgError } from '#model/errors.ts';
 import { Closed, Str } from '#model/record-schemas.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { route, type Routes } from '#services/api/openapi.ts';
 import { listOf } from '#services/api/schemas.ts';
 import { listing } from '#services/api/views.ts';
 import { loadClusterCa } from '#features/cluster/api-access/service.ts';
 import { retryOrders, setOwnCertificate } from '../core/certificate-commands.ts';
 import { certificateFor, certificates, issuerKeys, orders, ownCertificates } from '../core/certificates.ts';
-import { DOMAINS_VERSION, namesOf } from '../model.ts';
+import { namesOf } from '../model.ts';
 import { CertificateView } from '../schemas.ts';
 import { readKeyPair } from './key-pair.ts';
 
@@ -35,7 +35,6 @@ export function certificateRoutes(app: Routes, api: ApiContext): void {
       body: Closed({ chain: Str(32_768), key: Str(16_384) }),
     }),
     async ({ body }) => {
-      expectVersion(api, DOMAINS_VERSION, 'a certificate');
       const pair = readKeyPair(api.dataKeys, body.chain, body.key);
       const now = api.clock.wall();
       if (now < pair.notBefore || now >= pair.notAfter) {
@@ -59,7 +58,6 @@ export function certificateRoutes(app: Routes, api: ApiContext): void {
     '/domains/certificates/:id',
     route('admin', 'Remove a certificate of your own', Type.Object({}), { params: Type.Object({ id: Str(256) }) }),
     async ({ params: { id } }) => {
-      expectVersion(api, DOMAINS_VERSION, 'a certificate');
       await commitAndApply(api, `certificate ${id}`, setOwnCertificate.create(metaOf(api), { id }));
       return {};
     },
@@ -70,7 +68,6 @@ export function certificateRoutes(app: Routes, api: ApiContext): void {
       body: Closed({ name: Type.Optional(Str(256)) }),
     }),
     async ({ body }) => {
-      expectVersion(api, DOMAINS_VERSION, 'a certificate');
       const chosen = namesOf(state()).filter((name) => (body.name ?? name) === name);
       if (body.name !== undefined && chosen.length === 0)
         throw new TaskOrgError('not_found', `no domain has the name ${body.name}`, { hint: 'task-org domain ls' });

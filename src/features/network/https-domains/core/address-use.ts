@@ -1,11 +1,10 @@
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { isLoopback } from '#model/endpoint.ts';
 import { isIngress } from '#model/task-network.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { machines } from '#features/network/service-network/core.ts';
 import type { AddressReport } from '#features/network/service-network/model.ts';
-import { CLUSTER_ADDRESS_VERSION, namesOf, wantedAddress } from '../model.ts';
+import { namesOf, wantedAddress } from '../model.ts';
 import type { AddressView } from '../schemas.ts';
 
 // These functions say what the cluster's floating address serves, and whether an address can become it.
@@ -31,7 +30,7 @@ export function addressUse(state: ClusterState): Omit<AddressView, 'node' | 'pro
     domains,
     ports: list(isIngress),
     unserved: list((port, spec) => !isIngress(port) && !hasOwnAddress(port, spec) && !isLoopback(port.hostIp ?? '')),
-    isRecommended: address === null && hasClients && canFailOver && clusterSupports(state, CLUSTER_ADDRESS_VERSION),
+    isRecommended: address === null && hasClients && canFailOver,
   };
 }
 

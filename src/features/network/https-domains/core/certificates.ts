@@ -48,7 +48,6 @@ export const FailureKind = Type.Union([
   Type.Literal('needs-hook'),
   Type.Literal('ca-refused'),
   Type.Literal('ca-unreachable'),
-  // The following kinds exist since DNS_VALIDATION_VERSION.
   Type.Literal('no-txt'),
   Type.Literal('dns-servfail'),
   Type.Literal('dns-timeout'),

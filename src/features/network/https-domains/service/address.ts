@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { peerName } from '#core/state/peer-name.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { isThere } from '#services/api/task-data.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -9,7 +9,7 @@ import { askAboutAddress } from '#features/network/service-network/service.ts';
 import { holderOf } from '../core/address.ts';
 import { addressUse, lanRefusal, objectionOf } from '../core/address-use.ts';
 import { configureDomains } from '../core/commands.ts';
-import { CLUSTER_ADDRESS_VERSION, settingsOf, wantedAddress } from '../model.ts';
+import { settingsOf, wantedAddress } from '../model.ts';
 import { AddressView } from '../schemas.ts';
 import { checkReach } from './reach.ts';
 
@@ -46,7 +46,6 @@ export function addressRoutes(app: Routes, api: ApiContext, ctx: FeatureContext)
     '/address',
     route('admin', "Set the cluster's floating address", AddressView, { body: NewAddress }),
     async ({ body: set }) => {
-      expectVersion(api, CLUSTER_ADDRESS_VERSION, "the cluster's address");
       if (set.address !== wantedAddress(peer.state())) {
         checkReach(peer.state(), set);
         await requireFree(ctx, set.address);

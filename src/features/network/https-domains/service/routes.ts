@@ -3,11 +3,11 @@ import { isIP } from 'node:net';
 import { Type } from 'typebox';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { type Routes, route } from '#services/api/openapi.ts';
 import { listOf } from '#services/api/schemas.ts';
 import { listing } from '#services/api/views.ts';
-import { pageUrls, USERS_SINCE } from '#features/cluster/api-access/model.ts';
+import { pageUrls } from '#features/cluster/api-access/model.ts';
 import { providerWarnings } from '../certificates/credentials.ts';
 import { checkIssuerSettings } from '../certificates/settings.ts';
 import { configureDomains, publishPage, SettingsChange } from '../core/commands.ts';
@@ -15,11 +15,9 @@ import { proxyDocument } from '../core/managed-tasks.ts';
 import {
   DEFAULT_ACME_URL,
   DEFAULT_IMAGE,
-  DOMAINS_VERSION,
   DomainSettings,
   defaultImageOf,
   imageOf,
-  PROXY_SETTINGS_VERSION,
   PublishedPage,
   pageHosts,
   settingsOf,
@@ -73,7 +71,6 @@ export function domainRoutes(
     '/domains/page',
     route('admin', 'Choose where every machine serves the web page', PageUrls, { body: PublishedPage }),
     async ({ body }) => {
-      expectVersion(api, USERS_SINCE, 'publishing the page');
       await commitAndApply(api, 'publishing the page', publishPage.create(metaOf(api), body));
       return { urls: pageUrls(pageHosts(api.driver.peer.state())) };
     },
@@ -87,8 +84,6 @@ export function domainRoutes(
     '/domains/settings',
     route('admin', 'Change settings of the domains', ChangedSettings, { body: SettingsChange }),
     async ({ body }) => {
-      expectVersion(api, DOMAINS_VERSION, 'a domain');
-      if (body.set.trustedProxies) expectVersion(api, PROXY_SETTINGS_VERSION, 'trusting a proxy');
       checkSettings(body.set);
       checkIssuerSettings(api.driver.peer.state(), api.dataKeys, body);
       const warnings = providerWarnings(api.driver.peer.state(), api.dataKeys, body.set);

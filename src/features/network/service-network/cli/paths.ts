@@ -1,5 +1,3 @@
-import type { ApiClient } from '#client/api-client.ts';
-import { ignoreNotFound } from '#model/errors.ts';
 import { print, printTable } from '#terminal/output.ts';
 import type { MemberPair, MemberPaths } from '../reachability/schemas.ts';
 import { describePath, describeRoundTrip, summarizePaths } from '../text.ts';
@@ -7,14 +5,10 @@ import { describePath, describeRoundTrip, summarizePaths } from '../text.ts';
 /** All pairs of eight members. */
 const MAX_ROWS = 28;
 
-/** Null if the peer runs an earlier release. */
-export const fetchPaths = async (client: ApiClient): Promise<MemberPaths | null> =>
-  (await client.get<MemberPaths>('/v1/network/paths').catch(ignoreNotFound)) ?? null;
-
-export function printPaths(paths: MemberPaths | null): void {
-  const lines = paths ? summarizePaths(paths) : ['unknown: this peer runs an earlier release'];
+export function printPaths(paths: MemberPaths): void {
+  const lines = summarizePaths(paths);
   print(`\n${lines.map((line) => `pairs     ${line}`).join('\n')}`);
-  if (!paths?.pairs.length) return;
+  if (paths.pairs.length === 0) return;
   print('');
   printTable<MemberPair>(
     [

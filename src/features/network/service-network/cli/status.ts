@@ -2,8 +2,9 @@ import type { Command } from 'commander';
 import { clientAction, examples, formatOption, wideOption } from '#terminal/command.ts';
 import { print, printTable } from '#terminal/output.ts';
 import { printNetworkSummary } from '../client.ts';
+import type { MemberPaths } from '../reachability/schemas.ts';
 import type { NetworkStatus } from '../views.ts';
-import { fetchPaths, printPaths } from './paths.ts';
+import { printPaths } from './paths.ts';
 
 export function statusCommand(network: Command): void {
   const command = wideOption(network.command('status'))
@@ -11,7 +12,10 @@ export function statusCommand(network: Command): void {
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org network status'));
   clientAction(command, async (client, { format }: { format?: string }) => {
-    const [status, paths] = await Promise.all([client.get<NetworkStatus>('/v1/network'), fetchPaths(client)]);
+    const [status, paths] = await Promise.all([
+      client.get<NetworkStatus>('/v1/network'),
+      client.get<MemberPaths>('/v1/network/paths'),
+    ]);
     if (status.machines.some(({ problems }) => problems.length > 0)) process.exitCode = 1;
     if (format === 'json') return print(JSON.stringify({ ...status, paths }));
     printNetworkSummary(status);

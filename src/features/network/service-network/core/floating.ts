@@ -5,7 +5,7 @@ export const KERNEL_DELAY_MS = 1100;
 /** Time allowed for running `ip`. Under a short lease it adds to every failover. */
 const COMMAND_MS = { ordinary: 400, short: 100 };
 const MAX_LIFETIME_S = 60;
-/** What 0.3.0 and 0.4.0 use, and the most that any release does. */
+/** Of a generation that has recorded none, and the most that any has. */
 const LONGEST_EXTENSION_MS = 1800;
 
 /** How long the address of a generation, or of an unknown one, may outlast its lease. Whole seconds do not fit into a short lease. */

@@ -49,11 +49,9 @@ export function wantedRules(saved: SavedRules, topology: Topology, exits: readon
       `${forward} -s ${range} -o ${device} ${jump} ACCEPT`,
       `${forward} -d ${range} -i ${device} -m conntrack --ctstate RELATED,ESTABLISHED ${jump} ACCEPT`,
     ]),
-    // Port 53 is for the DNS server of an earlier release, which runs on for a moment during an upgrade.
-    ...[53, GATEWAY_DNS_PORT].flatMap((port) =>
-      ['udp', 'tcp'].map(
-        (p) => `filter -A INPUT -d ${gateway}/32 -i ${names.bridge} -p ${p} -m ${p} --dport ${port} ${jump} ACCEPT`,
-      ),
+    ...['udp', 'tcp'].map(
+      (p) =>
+        `filter -A INPUT -d ${gateway}/32 -i ${names.bridge} -p ${p} -m ${p} --dport ${GATEWAY_DNS_PORT} ${jump} ACCEPT`,
     ),
     `filter -A INPUT -s ${range} -d ${gateway}/32 -p udp -m udp --dport ${CLIENT_TUNNEL_PORT} ${jump} ACCEPT`,
     // Docker 28 drops routed packets for containers here, unless it created the bridge itself as `nat-unprotected`.

@@ -27,8 +27,6 @@ export interface RulesInput extends PortsInput, ClientsInput {
   readonly stillInternal?: readonly string[];
   /** Those of them that belonged to a test stack. */
   readonly stillIsolated?: readonly string[];
-  /** False until the DNS server listens on `GATEWAY_DNS_PORT`. */
-  readonly redirectsDns: boolean;
 }
 
 export function buildRules(input: RulesInput): Ruleset {
@@ -107,12 +105,12 @@ function addSubnets({ sets }: Ruleset, topology: Topology): void {
 }
 
 /** The priorities put them before Docker's. */
-function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain> {
+function natChains({ topology }: RulesInput): Record<string, Chain> {
   const { range, subnet, gateway, names } = topology;
   const dns = ['udp', 'tcp'].map((p) => `ip daddr ${gateway} ${p} dport 53 dnat to ${gateway}:${GATEWAY_DNS_PORT}`);
   const published = [
     // First, so that a published port 53 does not get the containers' queries.
-    ...(redirectsDns ? dns : []),
+    ...dns,
     'jump floating',
     'ip daddr != 127.0.0.0/8 fib daddr type local meta l4proto . th dport vmap @ports',
   ];

@@ -44,7 +44,7 @@ export const MemberPaths = Type.Object({
   pairs: Type.Array(MemberPair, { description: 'in the order none, unknown, relayed, direct' }),
   only: Null(Type.String({ description: 'in a large cluster, the member whose connections are listed' })),
   omitted: Type.Number({ description: 'further connections of that member' }),
-  silent: Type.Array(Type.String(), { description: 'members that did not answer, or run an earlier release' }),
+  silent: Type.Array(Type.String(), { description: 'members that did not answer' }),
 });
 export type MemberPaths = Static<typeof MemberPaths>;
 

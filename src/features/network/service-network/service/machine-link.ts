@@ -2,7 +2,6 @@ import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import type { CommandDescriptor } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { PEER_PORT } from '#model/peer-address.ts';
 import { expectOk } from '#services/api/context.ts';
@@ -23,7 +22,7 @@ import {
 import { completeConfig, configOf, isRangeAutomatic, machines } from '../core/records.ts';
 import { forwardedBy, lacksTunnel, tunnelsFrom } from '../core/tunnels.ts';
 import { peerStats } from '../core/wireguard.ts';
-import { type CompleteConfig, type Endpoint, initialConfig, PATHS_VERSION } from '../model.ts';
+import { type CompleteConfig, type Endpoint, initialConfig } from '../model.ts';
 import { Bridge } from './bridge.ts';
 import { removeClientTunnel, syncClientTunnel } from './client-tunnel.ts';
 import { offersWireguard, transportToSet } from './encryption.ts';
@@ -230,7 +229,7 @@ export class MachineLink {
     let port = 0;
     for (port of tunnelPorts(Number(/\/tcp\/(\d+)/.exec(settings.listen.join())?.[1]) || PEER_PORT))
       if (await isUdpPortFree(port)) break;
-    const isAutomatic = given.range === undefined && clusterSupports(this.#state, PATHS_VERSION);
+    const isAutomatic = given.range === undefined;
     const values = { range, port, transport: 'wireguard' as const, ...given };
     await this.#propose(configure, { values, overwrite: false, ...(isAutomatic && { isAutomatic }) });
     const config = completeConfig(this.#state);

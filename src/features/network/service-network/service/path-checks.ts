@@ -1,9 +1,8 @@
 import { Type } from 'typebox';
 import { readText } from '#adapters/host/sysfs.ts';
 import { peerName } from '#core/state/peer-name.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
-import { type CheckResult, FAULTS_VERSION, isAffected } from '#model/machine-faults.ts';
+import { type CheckResult, isAffected } from '#model/machine-faults.ts';
 import { checker } from '#model/record-schemas.ts';
 import type { MachineCheck } from '#ports/machine-check.ts';
 import { tryAsk } from '#services/remote/ask-peer.ts';
@@ -71,8 +70,6 @@ export function forwardingCheck(
 /** The other living machines on the service network. */
 export function targetsOf({ driver: { peer } }: FeatureContext, topology: Topology): Target[] {
   const state = peer.state();
-  // An earlier release lacks the rule that answers.
-  if (!clusterSupports(state, FAULTS_VERSION)) return [];
   const isFaulty = (node: NodeId): boolean => isAffected(peer.facts().get(node), 'service-network');
   const ownKey = `${topology.transport} ${topology.range} ${topology.port} ${topology.uplink.address}`;
   return topology.others.flatMap(({ node, address, publicKey, via, isRelayed, nat }) => {

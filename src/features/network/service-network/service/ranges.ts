@@ -25,7 +25,7 @@ export interface UsedNetworks {
   readonly isComplete: boolean;
 }
 
-/** Asks the living members. Of the others, and of earlier releases, only the addresses are known. `own`: this machine's answer. */
+/** Asks the living members. Of the others, only the addresses are known. `own`: this machine's answer. */
 export async function usedNetworks(ctx: FeatureContext, own: readonly string[]): Promise<UsedNetworks> {
   const { peer } = ctx.driver;
   let isComplete = true;

@@ -29,7 +29,6 @@ import { coalesce } from '#driver/coalesce.ts';
 import { forgetUntranslatedUdp, rebalanceUdp, resetConnections } from './connections.ts';
 import { ClientRouting } from './client-routing.ts';
 import { ContainerAddresses } from './container-addresses.ts';
-import { DnsRedirect } from './dns-redirect.ts';
 import { DockerNetworks } from './docker-networks.ts';
 import { encryptionCheck } from './encryption.ts';
 import { EngineResolver } from './engine-resolver.ts';
@@ -73,7 +72,6 @@ export class Reconciler {
   readonly #paths = new Paths();
   readonly #clients: ClientRouting;
   readonly #ingress = new IngressPorts();
-  readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
   readonly #engineResolver: EngineResolver;
   readonly #bridgePorts: BridgePorts;
   readonly #dockerNetworks: DockerNetworks;
@@ -101,7 +99,7 @@ export class Reconciler {
     this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
     this.#engineResolver = new EngineResolver(this.#link.bridge);
     const topology = (): Topology | undefined => this.#topology();
-    // A peer that is rolled back to an earlier release would neither mark packets nor free addresses.
+    // A peer that is rolled back to 0.8.0 would neither mark packets nor free addresses.
     this.#bridgePorts = new BridgePorts(this.#link.bridge, () =>
       !this.#isStopped && clusterSupports(ctx.driver.peer.state(), ENCRYPTION_VERSION) ? topology() : undefined,
     );
@@ -246,7 +244,6 @@ export class Reconciler {
     this.#isStopped = true;
     clearInterval(this.#retry);
     clearTimeout(this.#debounce);
-    this.#dnsRedirect.stop();
     this.#dockerNetworks.stop();
     await this.#syncRules();
     this.#floating.stop();
@@ -324,7 +321,7 @@ export class Reconciler {
   readonly #syncLink = coalesce(async () => {
     const { driver, runtime, transport } = this.#ctx;
     const state = driver.peer.state();
-    if (this.#isStopped || !runtime('docker') || !clusterSupports(state, 8) || !state.peers.has(transport.self)) return;
+    if (this.#isStopped || !runtime('docker') || !state.peers.has(transport.self)) return;
     await this.#link.sync();
     this.#changed();
   });
@@ -381,7 +378,6 @@ export class Reconciler {
     this.#shouldVerify = false;
     const ingress = await this.#ingress.sync(services, publicRelayAddress(topology.range));
     const floating = this.#floating.claimed();
-    const redirectsDns = await this.#dnsRedirect.isDue(topology.gateway);
     const starting = [...this.#addresses.reserved(), ...this.#dockerNetworks.taskAddresses()];
     const inDocker = dockerContainers(this.#ctx.driver.peer.state());
     const rules = buildRules({
@@ -393,7 +389,6 @@ export class Reconciler {
       floating,
       stillInternal: this.#ofRemovedTasks('internal'),
       stillIsolated: this.#ofRemovedTasks('isolated'),
-      redirectsDns,
       clientPaths: this.#clients.paths(topology, services),
     });
     this.#sets = rules.sets;
@@ -415,7 +410,6 @@ export class Reconciler {
     if (floatingRules !== this.#floatingRules)
       for (const address of floating.keys()) await forgetUntranslatedUdp(address);
     this.#floatingRules = floatingRules;
-    if (redirectsDns) await this.#dnsRedirect.forgetEarlyFlows();
   }
 
   #localReplicas(): readonly ReplicaFact[] {

@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { isAffected } from '#model/machine-faults.ts';
 import type { FeatureContext } from '#features/context.ts';
@@ -10,7 +9,7 @@ import { isPathBroken } from '../core/faults.ts';
 import { chooseUplink, type HostAddress, type HostRoute } from '../core/links.ts';
 import { configOf, machines } from '../core/records.ts';
 import { type Connection, type PathsInput, reportBlocked, reportPaths } from '../core/tunnels.ts';
-import { BLOCKED_PATHS_VERSION, type Endpoint, PATHS_VERSION } from '../model.ts';
+import type { Endpoint } from '../model.ts';
 
 /** What a registration is derived from, besides the peer's connections. */
 export interface Host {
@@ -52,11 +51,10 @@ export function registrationOf(
   const { self } = transport;
   const state = driver.peer.state();
   const pinnedDevice = settings.network.interface;
-  const hasPaths = clusterSupports(state, PATHS_VERSION);
-  const allowsIpv6 = hasPaths && configOf(state).transport === 'wireguard';
+  const usesWireguard = configOf(state).transport === 'wireguard';
   const connections = connectionsOf(ctx);
   const onDevice = host.addresses.filter(({ device }) => pinnedDevice === '' || device === pinnedDevice);
-  const usable = onDevice.filter(({ address }) => allowsIpv6 || !isIpv6(address));
+  const usable = onDevice.filter(({ address }) => usesWireguard || !isIpv6(address));
   const listening = usable.filter(({ address }) => hostsOf(settings.listen).includes(address));
   const registered = machines.get(state, self);
   // The last known path counts for a machine that is not connected now.
@@ -75,9 +73,7 @@ export function registrationOf(
     throw new Error(
       onDevice.length === 0
         ? `${pinnedDevice || 'this machine'} has no IP address; check network.interface`
-        : `${pinnedDevice || 'this machine'} has only IPv6, which needs ${
-            hasPaths ? 'task-org network configure --transport wireguard' : 'every member upgraded'
-          }`,
+        : `${pinnedDevice || 'this machine'} has only IPv6, which needs task-org network configure --transport wireguard`,
     );
   const announced = pinnedDevice === '' ? hostsOf(settings.announce).find((one) => !isIpv6(one)) : undefined;
   const address = announced ?? uplink.address;
@@ -90,9 +86,8 @@ export function registrationOf(
     connections,
     forwarderRank: (via, to) => forwarderRank(ctx, via, to),
   };
-  const paths = hasPaths ? reportPaths(input) : undefined;
-  const mayForward = clusterSupports(state, BLOCKED_PATHS_VERSION) && configOf(state).transport === 'wireguard';
-  const blocked = mayForward && reportBlocked(input, paths, (node) => direct.verdict(node));
+  const paths = reportPaths(input);
+  const blocked = usesWireguard && reportBlocked(input, paths, (node) => direct.verdict(node));
   const { publicKey } = host;
   const wireguard = wireguardReport(state, self, host.hasWireguard);
   return {

@@ -317,12 +317,6 @@ describe.skipIf(lacks(REGISTRY_NEEDS))('checks for newer images', () => {
     expect([states(), hub.requests.join().includes('wiki')]).toEqual([['current', 'unchecked not-asked'], false]);
   });
 
-  it('needs this release on every machine', async () => {
-    const { call } = await cluster(10);
-    expect(await call('POST', '', {})).toContain('needs this release');
-    expect(await call('PUT', '/schedule', { cron: '0 * * * *', timezone: 'UTC' })).toContain('needs this release');
-  });
-
   describe("the engine's settings", () => {
     async function ask(host: string, info: EngineInfo, certsDir: string, login: ClusterLogin = () => LOGIN) {
       const reference = `${host}/settings:1`;
