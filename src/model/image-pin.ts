@@ -5,7 +5,6 @@ import { bestFor, canRun, describePlatform, VARIANT_PATTERN } from './platform.t
 
 // A tag can name different images on different machines. A task therefore records which image its tag resolved to, per platform.
 
-export const IMAGE_PINS_SINCE = 8;
 /** From this version on, `task.pin` adds a registry digest to a pin that has none. */
 export const LATE_DIGESTS_SINCE = 15;
 export const MAX_PLATFORMS = 16;

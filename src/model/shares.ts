@@ -2,9 +2,6 @@ import type { Bind, ContainerOptions, Share } from './task-container.ts';
 
 // Shared storage: a bind of a share that the machines mount, or a share that the peer mounts for a task.
 
-/** The records version with shares in specs and facts. */
-export const SHARES_VERSION = 11;
-
 /** What a machine has at a path that tasks expect a share at. */
 export interface ShareReport {
   readonly path: string;

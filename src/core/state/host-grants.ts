@@ -12,7 +12,6 @@ import type { ClusterState } from './types.ts';
 // The entries that `task-org allow` adds to the `allow` setting of machines. They are records, so they also hold for a machine
 // that is down or joins later. A machine applies a grant before any assignment that depends on it, since both are in one log.
 
-export const GRANTS_VERSION = 11;
 /** From this version, a stack or a lone task has grants of its own. */
 export const OWN_GRANTS_VERSION = 15;
 export const ALL_MACHINES = 'all';

@@ -14,6 +14,7 @@ import { claimOneShot, expectNoEarlierRun, untilDependenciesMet } from './servic
 import { volumeLabels } from './service/volume-labels.ts';
 
 export { stopWavesKeepingEnded } from './core/start-plan.ts';
+export { backUpWhileRunning } from './service/back-up-first.ts';
 export { expectRestorable, pathsLeftOut } from './service/backups.ts';
 export { deployEdit, deployFiles, type FilesContext, specsOfRevision } from './service/deploy-files.ts';
 export type { Handover } from './service/deploy.ts';

@@ -8,8 +8,6 @@ import { backupOf, type ChunkId, type DataSetId, newestBackup } from '#model/bac
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
 
-export const CHOOSE_ALL_VERSION = 9;
-
 /** Why a data set cannot continue from a backup. `pending`: branches that may be added before the choice is made. */
 export function choiceRefusal(state: ClusterState, set: DataSetId, root: ChunkId, pending = 0): Refusal | undefined {
   const known = state.dataSets.get(set);

@@ -33,7 +33,7 @@ export {
 } from './core-import.ts';
 export { EMPTIED_VERSION, HOLD_VERSION, holdBackup } from './core-checks.ts';
 export { copyBackupToTrash } from './core-trash.ts';
-export { BackupChoices, CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from './core-stack.ts';
+export { BackupChoices, choiceRefusal, chooseBackups } from './core-stack.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
 // machine meanwhile, so that only the start is left to do.

@@ -310,11 +310,8 @@ describe.skipIf(lacks('program:git'))('a scan', () => {
       { stack: 'shop', path: 'stacks/shop' },
     ];
     expect(await scanOf(source, ['stacks/*'], known)).toMatchObject({
-      stacks: known,
-      warnings: [
-        'stacks/module is a submodule, which is not fetched',
-        'stacks/copy is ignored, since another folder is the stack shop; give it another name:',
-      ],
+      stacks: [...known, { stack: 'copy-shop', path: 'stacks/copy', sharedName: 'shop' }],
+      warnings: ['stacks/module is a submodule, which is not fetched'],
     });
     expect(await scanOf(source)).toEqual({
       stacks: [],

@@ -24,6 +24,7 @@ export function master(services?: Services, version = 14) {
     /** The version that the registry has for each tag, if it is not the tag's number. */
     registry: new Map<string, number>(),
     onPull: () => {},
+    backUpNow: async () => s.backUp(),
     /** What the comparison of the volumes finds, by task. */
     volumeProblems: new Map<string, string>(),
     /** The files that differ between any two seeds. */
@@ -51,9 +52,9 @@ export function master(services?: Services, version = 14) {
     },
     clock: { mono: s.now, wall: s.now },
     random: { bytes: (length: number) => Buffer.alloc(length, s.state.applied) },
-    log: { warn: () => {} },
+    log: { warn: () => {}, info: () => {} },
     images: { resolve: async (spec: TaskSpec) => ({ ...spec, imagePins: [pin(versionOf(spec))] }) },
-    data: { backUpAhead: async () => {} },
+    data: { backUpAhead: async () => {}, backUpNow: () => world.backUpNow() },
   } as unknown as ApiContext;
   async function pull() {
     world.onPull();

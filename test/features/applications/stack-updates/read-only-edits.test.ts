@@ -1,4 +1,7 @@
 import { expect, test, vi } from 'vitest';
+import { eventsOf } from '#core/state/stack-events.ts';
+import { adviseAfter } from '#features/applications/stack-updates/core/text.ts';
+import { newestBackup } from '#model/backups.ts';
 import { withApp } from './edited-shop.ts';
 import { master } from './master.ts';
 
@@ -65,12 +68,37 @@ test('a file that breaks the application is taken back, and the data stays', asy
   m.sick.clear();
   expect([m.until(), m.task('app').spec.volumes[0]?.seed]).toEqual(['rolled-back', seed(1)]);
   expect([m.latest().rollback?.withData, m.data()]).toEqual([false, before]);
+  expect(adviseAfter('shop', m.latest())).toContain('task-org history shop');
   m.expectSnapshot();
 });
 
-test('a rollback cannot take data back that the update has not backed up', async () => {
+function editedConfiguration() {
+  const m = master(withFiles(1), 15);
+  m.world.changedFiles = [{ path: 'app.conf', mode: 0o644 }];
+  expect(m.edit(withFiles(2))).toEqual({ ok: true });
+  return m;
+}
+
+test('the running stack is backed up before it gets the files, and its history keeps that backup', async () => {
+  const m = editedConfiguration();
+  const newest = () => [...m.state.dataSets.values()].map((set) => newestBackup(set)?.root);
+  const routine = newest();
+  await m.work();
+  expect(newest()).not.toEqual(routine);
+  const point = eventsOf(m.state, 'shop').at(-1);
+  expect([point?.kind, point?.data.map(({ root }) => root), m.world.stops]).toEqual(['update', newest(), 0]);
+});
+
+test('a backup that fails does not hold the files back, since they may be the repair', async () => {
+  const m = editedConfiguration();
+  m.world.backUpNow = () => Promise.reject(new Error('the hook failed'));
+  await m.work();
+  expect([m.until(), m.world.stops]).toEqual(['completed', 0]);
+});
+
+test('a rollback does not take back what clients have written meanwhile', async () => {
   const m = await edit({ path: 'index.html' });
   m.until();
-  expect(m.rollBack(true)).toMatchObject({ ok: false, reason: expect.stringContaining('took no backup') });
+  expect(m.rollBack(true)).toMatchObject({ ok: false, reason: expect.stringContaining('clients went on writing') });
   expect([m.rollBack(false), m.until()]).toEqual([{ ok: true }, 'rolled-back']);
 });

@@ -158,7 +158,7 @@ function engineWarnings(
     if (!use.isBackedUp) return isNew && `${use.task} is not backed up, so it starts without that data`;
     if (use.hasData)
       return isMovingIn && "the cluster has this volume; if Docker's data is the right one, use up --replace-volumes";
-    if (isImport) return 'that needs every machine upgraded';
+    if (isImport) return 'a limited token cannot import it';
     return `${use.task} starts without that data; use up --import-volumes, or --replace-volumes once it is deployed`;
   };
   const advise = (problem: string, command: string, names: readonly string[]): string[] =>

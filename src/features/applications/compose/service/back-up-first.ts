@@ -2,6 +2,7 @@ import { instantMembers } from '#core/backup/instants.ts';
 import { STACK_EVENTS_VERSION } from '#core/state/stack-events.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
+import type { TaskRecord } from '#model/records.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import type { ApiContext } from '#services/api/context.ts';
@@ -22,23 +23,35 @@ export async function backUpBeforeDeployment(
   stack: string,
   steps: readonly PlanStep[],
 ): Promise<void> {
+  if (clusterSupports(api.driver.peer.state(), STACK_EVENTS_VERSION) && steps.some(changesContainers))
+    await backUpWhileRunning(api, stack);
+}
+
+/** Backs up a stack, and `others` outside it, without stopping them. Never fails, and waits for at most `WAIT_MS`. */
+export async function backUpWhileRunning(
+  api: ApiContext,
+  stack: string,
+  others: readonly TaskRecord[] = [],
+): Promise<void> {
   const { peer } = api.driver;
-  if (!clusterSupports(peer.state(), STACK_EVENTS_VERSION) || !steps.some(changesContainers)) return;
-  const running = stackTasks(peer.state(), stack)
-    .filter(({ spec }) => spec.backup !== undefined && !isOffsiteOnly(spec) && !spec.volumesOnly)
-    .flatMap(({ spec, slots }) =>
-      slots.flatMap(({ slot, state }) =>
-        state.kind === 'assigned' && isThere(peer)(state.node)
-          ? { set: dataSetOf(spec.name, slot), node: state.node }
-          : [],
-      ),
-    );
-  if (running.length === 0) return;
+  const runningIn = (tasks: readonly TaskRecord[]) =>
+    tasks
+      .filter(({ spec }) => spec.backup !== undefined && !isOffsiteOnly(spec) && !spec.volumesOnly)
+      .flatMap(({ spec, slots }) =>
+        slots.flatMap(({ slot, state }) =>
+          state.kind === 'assigned' && isThere(peer)(state.node)
+            ? { set: dataSetOf(spec.name, slot), node: state.node }
+            : [],
+        ),
+      );
+  const own = runningIn(stackTasks(peer.state(), stack));
+  const takesInstant = own.length > 0 && instantMembers(peer.state(), stack).length > 0;
+  const separate = [...(takesInstant ? [] : own), ...runningIn(others)];
   const signal = AbortSignal.timeout(WAIT_MS);
-  const work: Promise<unknown> =
-    instantMembers(peer.state(), stack).length > 0
-      ? api.data.takeInstant(stack, false)
-      : Promise.all(running.map(({ set, node }) => api.data.backUpNow(set, node, signal)));
+  const work = Promise.all([
+    takesInstant && api.data.takeInstant(stack, false),
+    ...separate.map(({ set, node }) => api.data.backUpNow(set, node, signal)),
+  ]);
   await unlessAborted(work, signal).catch((error: unknown) =>
     api.log.info({ stack, error: String(error) }, 'no fresh backup before a deployment'),
   );

@@ -172,7 +172,7 @@ export const rollBackUpdate = defineCommand({
     if (withData && isReadOnlyEdit)
       return refused(
         'refused',
-        `its update changed only files that are read, and took no backup. Leave out --with-data, or choose a point from task-org history ${stack}`,
+        `its update changed only files that are read, and clients went on writing. Leave out --with-data, or restore the point before the update in task-org history ${stack}`,
       );
     if (withData && elsewhere && backups.length === 0)
       return refused(

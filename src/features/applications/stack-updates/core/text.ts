@@ -132,6 +132,8 @@ function adviseOnStack(stack: string, { state, applied, rollback }: Update): str
   const update = `task-org compose -p ${stack} update`;
   if (state === 'rolled-back' && rollback?.withData && applied?.backups.length)
     return `Data written since the update is kept as ${UNDO_POINT_TEXT}: task-org volume branches`;
+  if (state === 'rolled-back' && applied?.isReadOnlyEdit)
+    return `The data was not taken back. If the new files changed it, restore the point before the update: task-org history ${stack}`;
   if (state === 'superseded' && applied?.backups.length)
     return `Its backups from before are kept: ${update} --status --format json`;
   if (state !== 'paused') return undefined;

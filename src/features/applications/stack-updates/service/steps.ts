@@ -15,7 +15,7 @@ import { type ApiContext, commitAndApply, metaOf, retrying, settleAll } from '#s
 import { replaceData } from '#services/api/replace-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { stackTasks } from '#features/applications/compose/model.ts';
-import { stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
+import { backUpWhileRunning, stopWavesKeepingEnded } from '#features/applications/compose/service.ts';
 import { firstSeenAt, imageSightings } from '#features/applications/images/core.ts';
 import type { ImageService } from '#features/applications/images/service.ts';
 import { writesData } from '#features/applications/rolling-updates/core.ts';
@@ -344,6 +344,8 @@ async function applyVersions(work: Work, { specs, basis }: Versions): Promise<st
   // A new stack has nothing to stop or to back up.
   const isAtStake = (hasData || elsewhere !== undefined) && servicesOf(state(), stack).length > 0;
   const isReadOnlyEdit = isAtStake && (await changesOnlyReadFiles(work, specs));
+  // Even a configuration file may start a migration. The step records these backups as a point of the stack's history.
+  if (isReadOnlyEdit) await backUpWhileRunning(api, stack, withOwners(state(), elsewhere ?? []));
   const step: Step = {
     action: 'apply',
     basis,
