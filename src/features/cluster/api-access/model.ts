@@ -33,7 +33,6 @@ export const ACCESS_LIMITS = {
   auditBatch: 32,
 } as const;
 
-export const USERS_SINCE = 12;
 export const USER_LIMITS = {
   users: 64,
   minPassword: 10,
