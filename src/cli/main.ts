@@ -24,9 +24,19 @@ async function suggestCommands(program: Command, word: string): Promise<void> {
   if (found.length > 0) program.error(`error: unknown command '${word}'. You may mean:\n${lines.join('\n')}`);
 }
 
+/** Words that people try for a restore, with the command that does it. */
+const RESTORES = new Map([
+  ['backup restore', 'restore NAME --backup ID, or --at WHEN'],
+  ['volume promote', 'restore TASK --backup ID'],
+  ['volume restore', 'restore TASK:PATH'],
+  ['offsite restore', 'restore NAME --from TARGET --at WHEN'],
+]);
+
 async function defineCommands(program: Command, args: readonly string[]): Promise<void> {
   const index = verbIndex(program, args);
   const typed = args[index];
+  const words = args.slice(index, index + 2).join(' ');
+  if (RESTORES.has(words)) program.error(`error: unknown command '${words}'. Use task-org ${RESTORES.get(words)}`);
   const needed = Object.values(VERBS)
     .flat()
     .filter(([name]) => name === typed || typed === '__complete');

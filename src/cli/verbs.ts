@@ -164,7 +164,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => {
         const { offsiteCommands } = await import('#features/data/offsite/cli.ts');
         const { verifyAlias } = await loadVerify();
-        return (program) => verifyAlias(offsiteCommands(program, loadRestores), 'snapshots');
+        return (program) => verifyAlias(offsiteCommands(program), 'snapshots');
       },
     ],
     [

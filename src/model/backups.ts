@@ -55,7 +55,6 @@ export interface FilesRequest {
 /** A backup as its source proposes it, without the marks that the cluster adds later. */
 export type TakenBackup = TypeOf<typeof BackupSchema>;
 
-export const BACKUP_SPAN_VERSION = 13;
 /** A shorter `spanMs` is not recorded. */
 export const MIN_SPAN_MS = 500;
 
@@ -93,7 +92,7 @@ export function snapshotAt<T extends ListedSnapshot>(
 export interface BackupRecord extends TakenBackup {
   /** Kept until it is released, because later backups may be bad. */
   readonly held?: Hold;
-  /** Chosen by an operator (`backup restore`, `volume promote`). Data found on a machine does not outrank it. */
+  /** Chosen by an operator (`task-org restore`). Data found on a machine does not outrank it. */
   readonly chosen?: true;
   /** When an operator last chose it. Since version 15. */
   readonly restoredAt?: WallMs;

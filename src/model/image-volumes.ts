@@ -6,8 +6,6 @@ import { ownDataVolumes, ownMounts } from './task-mounts.ts';
 
 /** With the declared volumes and a writable layer, this stays well below the parts of a snapshot. */
 export const MAX_IMAGE_VOLUMES = 16;
-/** The records version from which image volumes are recorded and backed up. Older peers cannot restore such a backup. */
-export const KNOWS_IMAGE_VOLUMES = 8;
 
 /** The volume of a group's owner that holds the image volumes of its members. The name is stored in backups. */
 export const MEMBER_VOLUMES = 'task-org.members';

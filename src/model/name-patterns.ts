@@ -37,15 +37,9 @@ const unaccented = (text: string): string =>
 
 export type NameTest = (name: string) => boolean;
 
-/** Whether a name contains the text, in either case. */
-export function containing(text: string): NameTest {
-  const wanted = folded(text);
-  return (name) => folded(name).includes(wanted);
-}
-
-/** Accepts all that `containing` does, and also ignores accents. A pattern with `*` or `?` may instead describe the whole name. */
+/** Whether a name contains the pattern, ignoring case and accents. A pattern with `*` or `?` may instead describe the whole name. */
 export function matching(pattern: string): NameTest {
-  const contains = containing(pattern);
+  const wanted = folded(pattern);
   const tokens = [...unaccented(/[*?]/.test(pattern) ? pattern : `*${pattern}*`)];
-  return (name) => contains(name) || matchesName(tokens, unaccented(name));
+  return (name) => folded(name).includes(wanted) || matchesName(tokens, unaccented(name));
 }

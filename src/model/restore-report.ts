@@ -5,7 +5,6 @@ import { ChunkIdSchema, Closed, NodeIdSchema, Null, WallSchema, Whole } from './
 
 /** First records version with these reports, and the requests that they rest on. */
 export const RESTORE_REPORT_VERSION = 9;
-export const EXACT_TIME_VERSION = 14;
 
 export const RestoreReportSchema = Closed({
   /** `replica`: an in-sync copy of a replicated volume. `local`: data on its machine that is newer than any backup. `empty`: there was no backup. */

@@ -18,7 +18,6 @@ import type { PartReport } from './replication-cluster.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
 const SIZE_BYTES = 2e9;
-const VERBS = ['restore', 'volume restore'];
 
 /** Puts one file back into a replicated volume, at two sizes of that volume. */
 export async function measureFileRestore(context: BenchContext): Promise<PartReport> {
@@ -47,16 +46,15 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
     const answers = () => counter.lines().flatMap(({ kind, at }) => (kind === 'ack' ? at : []));
     const site: StepSite = { lab, fleet: counter.fleet, volumes: 1, answers, log };
     const costs: StepCost[] = [];
-    for (let trial = 0; trial < trials; trial++)
-      for (const verb of VERBS) {
-        const path = photoPath(costs.length % 5);
-        await inTask(`rm ${path}`);
-        costs.push(await measureStep(site, verb, () => taskOrg(...verb.split(' '), '-y', `counter:/data/${path}`)));
-        if ((await inTask(`${checksumScript('photo')}; sync -f .`)) !== checksum)
-          throw new Error(`after ${verb}, the files differ from what was written`);
-        // This throws if an acknowledged write is missing.
-        await counter.counts();
-      }
+    for (let trial = 0; trial < trials; trial++) {
+      const path = photoPath(costs.length % 5);
+      await inTask(`rm ${path}`);
+      costs.push(await measureStep(site, 'restore', () => taskOrg('restore', '-y', `counter:/data/${path}`)));
+      if ((await inTask(`${checksumScript('photo')}; sync -f .`)) !== checksum)
+        throw new Error('after the restore, the files differ from what was written');
+      // This throws if an acknowledged write is missing.
+      await counter.counts();
+    }
     return costs;
   } finally {
     // The peers and the counter write to its directory.

@@ -75,7 +75,7 @@ async function measureListing({ trials }: BenchContext): Promise<PartReport> {
     }
     await inTask('rm photo-050000');
     await timed('put one file back, until the task reads it', async () => {
-      await taskOrg('volume restore album:/data/photo-050000 --yes');
+      await taskOrg('restore album:/data/photo-050000 --yes');
       await inTask('grep 050000 photo-050000');
     });
   } finally {

@@ -158,17 +158,13 @@ const STEPS: Readonly<Record<string, (app: PhotoApp) => Promise<() => Promise<un
     const photo = await app.deletePhoto();
     return () => app.taskOrg('restore', '-y', photo);
   },
-  'volume restore': async (app) => {
-    const photo = await app.deletePhoto();
-    return () => app.taskOrg('volume', 'restore', '-y', photo);
-  },
-  'backup restore --stack': async (app) => {
+  'restore --stack': async (app) => {
     await app.backUp();
     await delay(1000);
     const at = new Date().toISOString();
     await app.sql("insert into orders values ('undone')");
     await app.deletePhoto();
-    return () => app.taskOrg('backup', 'restore', '--stack', 'photos', '--at', at, '-y');
+    return () => app.taskOrg('restore', '--stack', 'photos', '--data-only', '--at', at, '-y');
   },
   'failed update': (app) => app.prepareUpdate('migrating'),
   update: (app) => app.prepareUpdate('good'),

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest';
 import { backupAt, backupById } from '#features/data/backup/cli/backup/select.ts';
 import { parseTime } from '#model/typed-time.ts';
-import { completedAt } from '#model/backups.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 
 const NOW = Date.UTC(2026, 4, 31, 12);
@@ -37,8 +36,7 @@ test('an id has to be unambiguous', () => {
   expect(() => backupById(history, 'h')).toThrow('at least 6');
 });
 
-test('by the time of completion, a backup that was still being taken is passed over', () => {
+test('a backup that was still being taken is passed over', () => {
   const slow = { id: 'db.0', kept: kept.map((one) => ({ ...one, spanMs: 600 })) };
-  expect([2599, 2600].map((at) => backupAt(slow, at, completedAt).at)).toEqual([1000, 2000]);
-  expect(backupAt(slow, 2000).at).toBe(2000);
+  expect([2599, 2600].map((at) => backupAt(slow, at).at)).toEqual([1000, 2000]);
 });

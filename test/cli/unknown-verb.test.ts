@@ -1,8 +1,8 @@
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { main } from '#cli/main.ts';
 import { createProgram } from '#cli/program.ts';
 import { commandsFor, KNOWN_WORDS } from '#cli/unknown-verb.ts';
 import { VERBS } from '#cli/verbs.ts';
-import { wholeProgram } from '../../config/tooling/command-line.ts';
 
 const pathsFor = async (word: string) => (await commandsFor(word, createProgram())).map(([path]) => path);
 
@@ -16,8 +16,8 @@ it.each([
   expect(await pathsFor(word)).toContain(path);
 });
 
-it('a typing error, and a command that is hidden, lead nowhere', async () => {
-  expect([await pathsFor('statsu'), await pathsFor('promote')]).toEqual([[], []]);
+it('a typing error leads nowhere', async () => {
+  expect(await pathsFor('statsu')).toEqual([]);
 });
 
 it('every known word is no command itself, and leads only to commands that exist', async () => {
@@ -27,16 +27,23 @@ it('every known word is no command itself, and leads only to commands that exist
     for (const [path, description] of await commandsFor(word, createProgram())) expect(description, path).not.toBe('');
 });
 
-it('the help offers one command that restores within a cluster, and the older ones remain', async () => {
-  const program = await wholeProgram();
-  for (const [verb, name] of [
-    ['backup', 'restore'],
-    ['volume', 'restore'],
-    ['volume', 'promote'],
-    ['offsite', 'restore'],
-  ]) {
-    const parent = program.commands.find((one) => one.name() === verb);
-    expect(parent?.commands.map((one) => one.name())).toContain(name);
-    expect(parent?.helpInformation()).not.toMatch(new RegExp(`^  ${name} `, 'm'));
-  }
+it.each([
+  ['backup restore db', 'restore NAME --backup ID'],
+  ['--host unix:/none volume promote db 4x7aqz2ldm3e', 'restore TASK --backup ID'],
+  ['volume restore --help', 'restore TASK:PATH'],
+  ['offsite restore cloud db', 'restore NAME --from TARGET'],
+])('%s fails with one line that names the restore command', async (line, command) => {
+  const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  const { argv } = process;
+  onTestFinished(() => {
+    process.argv = argv;
+    process.exitCode = undefined;
+    write.mockRestore();
+  });
+  process.argv = ['node', 'task-org', ...line.split(' ')];
+  await main();
+  expect(process.exitCode).toBe(2);
+  expect(write.mock.calls).toEqual([
+    [expect.stringMatching(`^Error: unknown command .* Use task-org ${command}.*\n$`)],
+  ]);
 });

@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
 import { createCatalog } from '#core/state/catalog.ts';
-import { endReplacement, replacements } from '#core/state/replacements.ts';
+import { beginReplacement, endReplacement, stopForReplacement, replacements } from '#core/state/replacements.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { apply } from '#core/state/state.ts';
@@ -37,7 +37,7 @@ const SET = 'db.0' as DataSetId;
 let ids = 0;
 
 /** The peer n1 with the real state machine. The tasks db and web run on n2, and each has the backups 1 and 2. */
-function cluster(version = 11, onNodeLoss: 'reschedule' | 'wait' = 'reschedule') {
+function cluster(version = 14, onNodeLoss: 'reschedule' | 'wait' = 'reschedule') {
   const state = createState(createCatalog([backupCore]));
   const run = (draft: Draft) => apply(state, logIndex(state.applied + 1), { ...meta, ...draft } as Command).result;
   for (const draft of [init, admit('n2')]) run(draft);
@@ -100,7 +100,7 @@ function cluster(version = 11, onNodeLoss: 'reschedule' | 'wait' = 'reschedule')
 const UNCHANGED = { db: 'running', web: 'running', newest: rootOf(2), records: 0 };
 const RESTORED = { ...UNCHANGED, newest: rootOf(1) };
 
-describe.each([10, 11])('at records version %i', (version) => {
+describe.each([14, 15])('at records version %i', (version) => {
   it('saves the last writes of the stopped tasks, commits, and starts those that ran', async () => {
     const c = cluster(version);
     c.run(desire('web', 'stopped'));
@@ -166,7 +166,7 @@ describe("a replicated volume's machine that fails during the stop", () => {
 
 describe('with the last machine lost', () => {
   const lost = (onNodeLoss: 'reschedule' | 'wait') => {
-    const c = cluster(11, onNodeLoss);
+    const c = cluster(14, onNodeLoss);
     c.n2.status = 'dead';
     return { ...c, remove: (isChecked = true) => stopInOrder(c.ctx, c.task('db'), isChecked) };
   };
@@ -283,53 +283,70 @@ describe.each([
   });
 });
 
-describe('a commit is refused', () => {
-  it.each([
-    ['after a master gave the peer up', (c: ReturnType<typeof cluster>) => c.masterStep('dead')],
-    ['after a task has run', (c: ReturnType<typeof cluster>) => c.run(desire('db', 'running'))],
-  ])('%s, even if the task is stopped again', async (_when, interfere) => {
-    const c = cluster();
-    const stage = () => {
-      interfere(c);
-      c.run(desire('db', 'stopped'));
-      return c.chosen(1);
+it('a commit is refused after a master gave the peer up, even if the task is stopped again', async () => {
+  const c = cluster();
+  const stage = () => {
+    c.masterStep('dead');
+    c.run(desire('db', 'stopped'));
+    return c.chosen(1);
+  };
+  await expect(c.restore({ stage })).rejects.toThrow('nothing was changed');
+  expect(c.view()).toEqual({ ...UNCHANGED, db: 'stopped' });
+});
+
+it('refuses a start and another replacement meanwhile', async () => {
+  const c = cluster();
+  const stage = async () => {
+    expect(c.run(desire('db', 'running')).ok).toBe(false);
+    await expect(c.restore()).rejects.toThrow('the restore of db.0 is under way');
+    return c.chosen(1);
+  };
+  await c.restore({ stage });
+  expect(c.view()).toEqual(RESTORED);
+});
+
+describe('a log of version 11, in which nothing keeps other operations out,', () => {
+  const id = { first: '1'.repeat(32), second: '2'.repeat(32) };
+  function withReplacements(...ids: string[]) {
+    const c = cluster(11);
+    const tasks = [c.task('web').id, c.task('db').id];
+    for (const one of ids) {
+      c.run(beginReplacement.create(meta, { id: one, what: 'restore of db.0', tasks, keepStopped: [] }));
+      c.run(stopForReplacement.create(meta, { id: one, tasks }));
+    }
+    return {
+      ...c,
+      commit: (one: string, root: number) => c.run({ ...choose('db', 0, root), commits: [one] }),
+      end: (one: string) => c.run(endReplacement.create(meta, { id: one })),
     };
-    await expect(c.restore({ stage })).rejects.toThrow('nothing was changed');
+  }
+
+  it('refuses a commit after a task has run, even if the task is stopped again', () => {
+    const c = withReplacements(id.first);
+    c.run(desire('db', 'running'));
+    c.run(desire('db', 'stopped'));
+    expect(c.commit(id.first, 1)).toMatchObject({ ok: false, reason: expect.stringContaining('nothing was changed') });
+    c.end(id.first);
     expect(c.view()).toEqual({ ...UNCHANGED, db: 'stopped' });
   });
 
-  it('after another replacement has changed the data', async () => {
-    const c = cluster();
-    const stage = async () => {
-      await c.restore();
-      return c.chosen(2);
-    };
-    await expect(c.restore({ stage })).rejects.toThrow('got other data meanwhile');
+  it('refuses a commit after another replacement has changed the data', () => {
+    const c = withReplacements(id.first, id.second);
+    expect(c.commit(id.second, 1).ok).toBe(true);
+    c.end(id.second);
+    expect(c.commit(id.first, 2)).toMatchObject({ reason: expect.stringContaining('got other data meanwhile') });
+    c.end(id.first);
     expect(c.view()).toEqual(RESTORED);
   });
-});
 
-it('keeps a task stopped while a later replacement needs it, and starts it after that one', async () => {
-  const c = cluster();
-  const [isStaging, mayCommit] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-  let second: Promise<unknown> | undefined;
-  const first = c.restore({
-    stage: async () => {
-      const stage = async () => {
-        isStaging.resolve();
-        await mayCommit.promise;
-        return c.chosen(1);
-      };
-      second = c.restore({ stage });
-      await isStaging.promise;
-      throw new Error('given up');
-    },
+  it('keeps a task stopped while a later replacement needs it, and starts it after that one', () => {
+    const c = withReplacements(id.first, id.second);
+    c.end(id.first);
+    expect(c.view()).toMatchObject({ db: 'stopped', web: 'stopped' });
+    c.commit(id.second, 1);
+    c.end(id.second);
+    expect(c.view()).toEqual(RESTORED);
   });
-  await expect(first).rejects.toThrow('given up');
-  expect(c.view()).toMatchObject({ db: 'stopped', web: 'stopped' });
-  mayCommit.resolve();
-  await second;
-  expect(c.view()).toEqual(RESTORED);
 });
 
 it('does not start a task that an operator has stopped meanwhile', async () => {

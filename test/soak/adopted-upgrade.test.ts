@@ -221,7 +221,7 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
 
   it('takes new backups, and restores the one from before the rotation', async () => {
     await sh(CURRENT, 'task-org backup now --stack shop');
-    await sh(CURRENT, `task-org backup restore shop-notes ${backupBeforeRotation} --yes`);
+    await sh(CURRENT, `task-org restore shop-notes --backup ${backupBeforeRotation} --yes`);
     expect(await rows(NOTES_PORT)).toEqual(['under-docker', 'before-rotation']);
     await addNote('restored');
   });

@@ -133,7 +133,7 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'program:nft'))('host names', { 
     await replace([task], () => taskOrg('restart', task));
     await replace([task], () => taskOrg('migrate', task));
     await taskOrg('backup', 'now', task);
-    await replace([task], () => taskOrg('backup', 'restore', task, '--at', '0s', '--yes'));
+    await replace([task], () => taskOrg('restore', task, '--at', 'now', '--yes'));
   });
 
   it('survive a failover, and resolve from another machine', async () => {

@@ -54,12 +54,12 @@ describe('jobs on real peers', { timeout: 300_000 }, () => {
     await submit('next', '--shared-volumes log --node node3');
     expect(await ok('why', 'next')).toContain('waits for the shared volumes log, which job holder uses');
     expect(await refusal('volume', 'rm', '--yes', 'shared-log')).toContain('job holder uses');
-    expect(await refusal('backup', 'restore', '--yes', 'shared-log', newest)).toContain('job holder uses');
+    expect(await refusal('restore', '--yes', 'shared-log', '--backup', newest)).toContain('job holder uses');
     await ok('job', 'cancel', 'holder');
     await ok('job', 'wait', 'next');
     expect(seenBy('next')).toBe('a.1 a.3 b a.3 holder failing next');
     expect(JSON.parse(await ok('volume', 'inspect', 'shared-log'))).toMatchObject([{ branches: 0 }]);
-    await ok('backup', 'restore', '--yes', 'shared-log', newest);
+    await ok('restore', '--yes', 'shared-log', '--backup', newest);
     await ok('job', 'rerun', '--wait', 'next');
     expect(seenBy('next')).toBe('a.1 a.3 b a.3 next');
     expect(await refusal('rm', 'shared-log')).toContain('volume rm');

@@ -60,7 +60,7 @@ describe.skipIf(lacks('volumes'))('a large replicated volume', () => {
     const { primary } = await db.inSync();
     const backup = /db\.0 (\w+)/.exec(await db.cli('backup', 'now', 'db'))?.[1] ?? '';
     rmSync(join(libraryOn(primary), 'photo7'));
-    await db.cli('backup', 'restore', 'db', backup, '--yes');
+    await db.cli('restore', 'db', '--backup', backup, '--yes');
     expect(readFileSync(join(libraryOn(primary), 'photo7')).equals(written.get('photo7') as Buffer)).toBe(true);
     add(primary, 'after-the-restore');
     await db.cli('backup', 'now', 'db');

@@ -11,7 +11,7 @@ import { until } from '#chaos/scenario/until.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
-// `offsite restore` of a Compose project whose volumes are replicated. Files are read through the hosts' engines. The tests build
+// `restore --from` of a Compose project whose volumes are replicated. Files are read through the hosts' engines. The tests build
 // on each other.
 
 const HOSTS = [1, 2];
@@ -45,7 +45,7 @@ describe.skipIf(lacks('lab', 'volumes'))('a stack restored into a living cluster
     expect(code, `${line}\n${stdout}${stderr}`).toBe(0);
     return stdout + stderr;
   }
-  const restore = (what: string) => taskOrg(`offsite restore ./export --key-file key --yes ${what}`);
+  const restore = (what: string) => taskOrg(`restore ${what} --from ./export --key-file key --at now --yes`);
   const slotOf = async (task: string) =>
     (await fleet.client(1).request<TaskView>('GET', `/v1/tasks/shop-${task}`)).slots[0];
   /** Waits for a container that runs and is not paused for a backup. The script itself runs once. */
@@ -93,7 +93,7 @@ describe.skipIf(lacks('lab', 'volumes'))('a stack restored into a living cluster
     const output = await restore('--stack shop');
     expect(output).not.toContain('warning');
     expect(await read()).toEqual(['old old', 'old old']);
-    await taskOrg(`${/task-org (backup restore --stack .*)\n$/.exec(output)?.[1]} --yes`);
+    await taskOrg(`${/task-org (restore --stack .*)\n/.exec(output)?.[1]} --yes`);
     expect(await read()).toEqual(['new new', 'new new']);
   });
 

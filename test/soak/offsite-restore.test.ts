@@ -22,7 +22,7 @@ import { RestoreUser } from '#test/fixtures/live-restore.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { ProcessStack } from '#test/fixtures/process-stack.ts';
 
-// `offsite restore` and `offsite cp` with process tasks. An earlier cluster wrote the snapshot, so its data keys differ. The tests
+// `restore --from` and `offsite cp` with process tasks. An earlier cluster wrote the snapshot, so its data keys differ. The tests
 // build on each other.
 
 const home = mkdtempSync(join(tmpdir(), 'task-org-live-'));
@@ -122,7 +122,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
       'new late old a: b  a/b: deep 1234:2345:710 1234:2345:640',
     );
     await user.sh('db', 'echo extra >data/a/extra');
-    await user.restore('db:/data/a');
+    await user.restore('db:/data/a', '--delete');
     await user.restore('db:/data/a/b/\\x41 é');
     expect(await user.sh('db', 'cd data; ls a; cat a/link a/b/*; stat -c %u a/link')).toBe('b link new old old 1234');
     await user.undo(output);
@@ -134,7 +134,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     mkdirSync(outside);
     await user.sh('db', `ln -s ${outside} data/a`);
     expect((await user.tryRestore('db:/data/a/b/deep')).stderr).toContain('is no folder now');
-    await user.restore('db:/data/a');
+    await user.restore('db:/data/a', '--delete');
     expect([await user.sh('db', 'cat data/a/b/deep'), readdirSync(outside)]).toEqual(['old', []]);
   });
 
@@ -168,7 +168,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     await user.ok('rm', '-f', 'db');
     const output = await user.restore('db');
     expect(await user.sh('db', 'cat data/other; echo $VERSION')).toBe('old 1');
-    const [, branch = ''] = /(\w+)\n$/.exec(output) ?? [];
+    const [, branch = ''] = /--backup (\w+)\n/.exec(output) ?? [];
     await user.ok('volume', 'cp', '--backup', branch, 'db:volume/renamed/mine', join(home, 'mine'));
     expect(readFileSync(join(home, 'mine'), 'utf8')).toBe('left\n');
   });
@@ -178,7 +178,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     expect(await readShop()).toEqual(['old', 'old']);
     await writeShop('new');
     const output = await user.restore('--stack', 'shop');
-    expect(output).toContain('backup restore --stack shop');
+    expect(output).toContain('task-org restore --stack shop --data-only --backup');
     expect(await readShop()).toEqual(['old', 'old']);
     await user.undo(output);
     expect(await readShop()).toEqual(['new', 'new']);
@@ -189,6 +189,18 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     await shop.up({ app: 'a', worker: 'a' }, { removeOrphans: true });
     await user.restore('--stack', 'shop');
     expect(await readShop()).toEqual(['old', 'old']);
+  });
+
+  it('restores several tasks at once, but only from a snapshot', async () => {
+    await writePool('new', [0]);
+    await user.sh('db', 'echo new >data/row');
+    expect((await cluster.cli(1, ['restore', 'db', 'pool.0', '--at', 'now', '--yes'])).stderr).toContain(
+      'give one task',
+    );
+    const output = await user.restore('db', 'pool.0');
+    expect([await user.sh('db', 'cat data/row'), ...(await readPool([0]))]).toEqual(['old', 'old0']);
+    await user.undo(output);
+    expect([await user.sh('db', 'cat data/row'), ...(await readPool([0]))]).toEqual(['new', 'new0']);
   });
 
   it('changes nothing for a wrong key, a damaged or missing object, or Ctrl-C', async () => {
@@ -249,9 +261,9 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     const at = new Date().toISOString();
     await user.sh('notes', 'echo newer >data/row');
     await user.ok('offsite', 'now', 'disk');
-    await user.ok('offsite', 'restore', 'disk', 'notes', '--at', at, '--yes');
+    await user.ok('restore', 'notes', '--from', 'disk', '--at', at, '--yes');
     expect(await user.sh('notes', 'cat data/row')).toBe('new');
-    await user.ok('offsite', 'restore', 'disk', 'notes:/data/row', '--yes');
+    await user.ok('restore', 'notes:/data/row', '--from', 'disk', '--at', 'now', '--yes');
     expect(await user.sh('notes', 'cat data/row')).toBe('newer');
     await user.ok('offsite', 'rm', '--yes', 'disk');
   });

@@ -248,12 +248,10 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
       '/uploads/thumbs/  (./thumbs)',
     ]);
     expect(await taskOrg('volume files album-upload:/uploads --deleted')).toMatch(/ \/uploads\/thumbs\/cat\n$/);
-    expect(await notes('volume restore album-upload:/uploads --at 0s --dry-run')).toContain(
-      '/uploads/thumbs is another',
-    );
+    expect(await notes('restore album-upload:/uploads --at 0s --dry-run')).toContain('/uploads/thumbs is another');
     expect(await notes('backup ls album-web')).toContain('name album-upload.volumes');
     const before = await machine();
-    await taskOrg('volume restore album-upload:/uploads/thumbs/cat --yes');
+    await taskOrg('restore album-upload:/uploads/thumbs/cat --yes');
     expect([await inAlbum('cat /uploads/thumbs/cat'), (await machine()) ?? 'none']).toEqual(['small\n', before]);
   });
 

@@ -124,7 +124,7 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
       (await cluster.cli(1, ['why', 'alone'])).stdout.includes('task-org restore alone'),
     );
     expect(task.reported('start')).toHaveLength(1);
-    await task.cli('backup', 'restore', 'alone', '--yes');
+    await task.cli('restore', 'alone', '--at', 'now', '--yes');
     await until('it runs again', WAIT_MS, () => task.reported('start').length === 2);
     await cluster.launch(primary);
     const branch = await until('a branch has the late write', 2 * WAIT_MS, async () =>

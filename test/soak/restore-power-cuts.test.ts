@@ -128,7 +128,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))(`power cuts during restores, se
   /** Starts the command, and watches for its commit and for the task's next start. */
   function beginRestore(target: State, askedAt: number) {
     const from = reports().length;
-    const args = ['backup', 'restore', 'library', backupOf[target], '--yes'];
+    const args = ['restore', 'library', '--backup', backupOf[target], '--yes'];
     return {
       ended: lab.exec(askedAt, command(args), { timeoutMs: WAIT_MS }),
       isCommitted: async () => (await backups()).some(({ id, newest }) => newest && id === backupOf[target]),

@@ -22,7 +22,7 @@ it.skipIf(lacks('soak'))(
     }
     await until('the five that run vote, with no change under way', 2 * WAIT_MS, async () => {
       const { voters, voting } = await cluster.cluster(4);
-      return voters.length === 5 && !voters.includes('node3') && voting?.outgoing === null;
+      return voters.length === 5 && !voters.includes('node3') && voting.outgoing === null;
     });
     for (const node of [1, 2]) {
       await cluster.kill(node);

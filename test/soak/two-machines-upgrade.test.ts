@@ -110,7 +110,7 @@ describe.skipIf(lacks('soak', 'release', 'volumes'))(
     async function expectRestores(askedAt: number): Promise<void> {
       await inAlbum(EDIT);
       expect(treeOn(await untilWhole())).not.toEqual(released.tree);
-      await taskOrg(askedAt, ['backup', 'restore', 'album', released.backup, '--yes']);
+      await taskOrg(askedAt, ['restore', 'album', '--backup', released.backup, '--yes']);
       await cluster.untilRunning(askedAt, 'album');
       expect(treeOn(await untilWhole())).toEqual(released.tree);
     }

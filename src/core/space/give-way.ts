@@ -25,13 +25,13 @@ const QUICK_KINDS = GIVE_WAY_ORDER.filter((kind) => kind !== 'surplus-copy');
 /** Plans count on these. An image's size includes the layers that it shares, so it promises nothing. */
 export const PLANNED_KINDS: readonly Kind[] = ['stack-copy', 'standby', 'trash'];
 
-/** What a machine tells the plans of others. An earlier release tells only the first. */
+/** What a machine tells the plans of others. */
 export interface PlannedRoom {
   /** What its chunk store may take, once the planned kinds have given way. */
   readonly backupRoomBytes: number;
   /** What they free on its disk. */
-  readonly reclaimableBytes?: number | undefined;
-  readonly keepFreeBytes?: number | undefined;
+  readonly reclaimableBytes: number;
+  readonly keepFreeBytes: number;
 }
 
 /** An item that can be deleted to free space. */

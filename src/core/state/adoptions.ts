@@ -10,8 +10,6 @@ import type { ClusterState } from './types.ts';
 
 export const ADOPTION_VERSION = 11;
 export const MAX_ADOPTED_MOUNTS = 256;
-/** First records version in which a move takes account of each machine's space, and can copy between two machines. */
-export const REMOTE_COPY_VERSION = 13;
 /** From this version on, an adoption's choices may have `home`. */
 export const HOME_VERSION = 15;
 export const BACKUP_CHOICES = [...HISTORIES, 'off'] as const;

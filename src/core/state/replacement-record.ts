@@ -6,7 +6,6 @@ import type { ClusterState } from './types.ts';
 
 // The record of a `replaceData` operation. Its commands are in replacements.ts.
 
-export const REPLACEMENT_VERSION = 11;
 export const Tasks = Type.Array(TaskIdSchema, { maxItems: 512 });
 export const What = Str(256);
 const Kind = Type.Enum(['update', 'rollout', 'restore', 'import', 'eject']);

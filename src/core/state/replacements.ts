@@ -13,7 +13,7 @@ import type { OperationKind } from '#model/operations.ts';
 // master restart the tasks, and refuses a commit that arrives after they have run again. See README.md for the
 // argument.
 
-export { REPLACEMENT_VERSION, type ReplacementKind, replacements } from './replacement-record.ts';
+export { type ReplacementKind, replacements } from './replacement-record.ts';
 
 const MAX_REPLACEMENTS = 256;
 

@@ -11,7 +11,7 @@ import {
 import { taskNamed } from '#core/state/task-named.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { clusterSupports, clusterVersion } from '#model/cluster-version.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isRecord } from '#model/schema-check.ts';
 import { asksForBackup } from '#model/task-document-words.ts';
@@ -22,7 +22,6 @@ import {
   MAX_COPIES,
   PROTECTION_VERSION,
   REPLICATED_BACKUP_EVERY_MS,
-  REPLICATION_VERSION,
   type ReplicationPolicy,
   replicationIssues,
 } from '#model/task-replication.ts';
@@ -32,16 +31,6 @@ import type { TaskSpec } from '#model/task-spec.ts';
 
 type Fields = Record<string, unknown>;
 type View = Pick<ClusterView, 'state' | 'facts' | 'isAlive'>;
-
-/** The check of proposals comes too late for a dry run or a published task, and does not cover a setting's value. */
-export function expectReplicationSupported(state: ClusterState): void {
-  // A peer that has just joined does not know the version yet; the master checks again.
-  if (state.cluster === undefined || clusterSupports(state, REPLICATION_VERSION)) return;
-  throw new TaskOrgError(
-    'refused',
-    `'replication' is not supported at cluster version ${clusterVersion(state)}; upgrade every machine first (task-org cluster status lists them)`,
-  );
-}
 
 /**
  * `parsed` is the spec of `document`, and replaces `before`. Unless the document says `none`, replicated data stays so, also that
@@ -54,10 +43,7 @@ export function withDefaultReplication(
   before: TaskSpec | undefined,
 ): TaskSpec {
   const { state } = view;
-  if (parsed.replication !== undefined) {
-    expectReplicationSupported(state);
-    return parsed;
-  }
+  if (parsed.replication !== undefined) return parsed;
   const given = isRecord(document) ? document : {};
   const kept = before === undefined ? policyOfData(state, parsed) : before.replication;
   if (kept !== undefined && given.replication === undefined) return keepReplicated(parsed, given, kept, before);
@@ -69,7 +55,7 @@ export function withDefaultReplication(
       backup: spec.backup ?? before?.backup ?? DEFAULT_BACKUP,
       ...(given.onPartition === undefined && { onPartition: 'stop' }),
     };
-  if (!clusterSupports(state, REPLICATION_VERSION) || !isKnownToHaveVolumes(state, spec, before)) return spec;
+  if (!isKnownToHaveVolumes(state, spec, before)) return spec;
   const canReplicate = (replicated: TaskSpec): boolean =>
     before === undefined && given.replication === undefined && mayReplicate(view, replicated);
   const { replication, backup, onPartition } = withDefaultProtection(state, spec, canReplicate);

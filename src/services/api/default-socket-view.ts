@@ -1,11 +1,8 @@
 import type { Peer } from '#core/peer/peer.ts';
 import { granteeId, hostAccessOf, ownGrants } from '#core/state/host-grants.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { granteeOf } from '#model/host-access.ts';
 import { bindsSocket, preferringView } from '#model/task-socket-view.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
-
-const SOCKET_VIEW_VERSION = 9;
 
 /**
  * Gives a bind of the engine's socket the view instead, unless a machine allows every task the real one. A stack's own grant does
@@ -18,8 +15,7 @@ export function withDefaultSocketView(
   before: TaskSpec | undefined,
 ): TaskSpec {
   const state = peer.state();
-  if (!bindsSocket(spec) || !clusterSupports(state, SOCKET_VIEW_VERSION) || (before && bindsSocket(before)))
-    return spec;
+  if (!bindsSocket(spec) || (before && bindsSocket(before))) return spec;
   if (ownGrants.get(state, granteeId(granteeOf(spec)))?.realSocket?.includes(spec.name)) return spec;
   const isAllowed = [...state.peers.keys()].some((id) =>
     hostAccessOf(state, peer.facts().get(id))?.allow.includes('engine-socket'),

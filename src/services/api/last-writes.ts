@@ -3,7 +3,6 @@ import { dataLocation } from '#core/state/data-location.ts';
 import { activeVolume, hasUnsavedWrites } from '#core/state/replicated-volumes.ts';
 import { hasUnsavedEdits, restingMember } from '#core/state/resting-volumes.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -11,8 +10,6 @@ import { requireSaved } from '../saved-volume.ts';
 import { type ApiContext, retrying } from './context.ts';
 import { named, nodeName } from './views.ts';
 
-/** The records versions from which a machine saves on request the data of a stopped task, and of one that has ended. */
-const SAVES_SINCE = { stopped: 9, running: 11 } as const;
 const SET_ASIDE = 'they stay on that machine, and become a branch once it can back them up';
 
 /** What else the user can do, for the hint of a refusal. Without it, that case is only a warning. */
@@ -67,7 +64,7 @@ export async function saveLastWrites(
   }
   const { task, slot } = ownerOf(peer.state(), set) ?? {};
   const node = task && dataLocation(peer.state(), task, slot).places?.ranLast;
-  if (task === undefined || node === undefined || !clusterSupports(peer.state(), SAVES_SINCE[task.desired])) return [];
+  if (task === undefined || node === undefined) return [];
   try {
     const save = (): Promise<boolean> => ctx.data.saveStopped(set, node, signal).then(() => true);
     if (await retrying(ctx, async () => !isLost(node) && (await save()))) return [];

@@ -1,5 +1,5 @@
 import { activeVolume } from '#core/state/replicated-volumes.ts';
-import { TRASH_VERSION, TRASHED_PARTS_VERSION, trashEntries } from '#core/state/trash.ts';
+import { TRASHED_PARTS_VERSION, trashEntries } from '#core/state/trash.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -11,7 +11,6 @@ import { stopInOrder } from './stop-task.ts';
 
 // The steps that the removals which delete data have in common.
 
-export const hasTrash = ({ driver }: ApiContext): boolean => clusterSupports(driver.peer.state(), TRASH_VERSION);
 export const canTrashParts = ({ driver }: ApiContext): boolean =>
   clusterSupports(driver.peer.state(), TRASHED_PARTS_VERSION);
 
@@ -43,12 +42,11 @@ export async function withTrashRef(ctx: ApiContext, change: RemovalView): Promis
   return { ...change, ...(trash && { trash }) };
 }
 
-/** Removes a task with its data, which goes to the trash if the cluster has one. */
+/** Removes a task with its data, which goes to the trash. */
 export async function removeWithData(ctx: ApiContext, task: TaskRecord): Promise<RemovalView> {
-  const isKept = hasTrash(ctx);
-  const warnings = isKept && task.spec.backup !== undefined ? await stopForTrash(ctx, task) : [];
-  const toTrash = isKept && { trash: { isUnsaved: warnings.length > 0 } };
-  const command = { type: 'task.remove', taskId: task.id, data: true, ...toTrash } as const;
+  const warnings = task.spec.backup !== undefined ? await stopForTrash(ctx, task) : [];
+  const trash = { isUnsaved: warnings.length > 0 };
+  const command = { type: 'task.remove', taskId: task.id, data: true, trash } as const;
   const change = await proposeOrThrow(ctx, `rm ${task.spec.name}`, command);
   return await withTrashRef(ctx, { ...change, ...(warnings.length > 0 && { warnings }) });
 }

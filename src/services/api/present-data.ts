@@ -4,7 +4,6 @@ import { lastHolder } from '#core/state/apply-slots.ts';
 import { activeVolume, reusableVolume, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import type { TaskSlot } from '#core/state/types.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { inTask } from '#model/data-paths.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -18,7 +17,6 @@ import { named } from './views.ts';
 
 // Finds a slot's present data, and has it read before a restore, which must not assume that the data equals its last backup.
 
-const COMPARISON_VERSION = 14;
 /** A whole restore first reads present data of up to this size, which takes a few seconds. */
 const COMPARED_BYTES = 1024 ** 3;
 /** Opening a file takes about as long as reading this much. */
@@ -50,8 +48,6 @@ export async function comparePresent(
   const unread = `the present files of ${set} were not read`;
   const owner = ownerOf(peer.state(), set);
   if (owner === undefined) return NO_DIFFERENCE;
-  if (!clusterSupports(peer.state(), COMPARISON_VERSION))
-    throw new TaskOrgError('refused', `${unread}: some machines run an older release`, { hint: 'upgrade them first' });
   const { volume, machines } = presentData(ctx, set, owner);
   const [machine] = machines;
   // In these cases a restore keeps none of the present files.
@@ -72,8 +68,7 @@ export async function comparePresent(
 function isComparedByDefault({ driver: { peer } }: ApiContext, set: DataSetId, owner: TaskSlot): boolean {
   const known = peer.state().dataSets.get(set);
   const { files = 0, sizeBytes = 0 } = newestBackup(known) ?? {};
-  const isReadable =
-    clusterSupports(peer.state(), COMPARISON_VERSION) && (isRunning(owner) || !owner.task.spec.replication);
+  const isReadable = isRunning(owner) || !owner.task.spec.replication;
   // After a background check has met an unreadable file, the backups keep its former content and show no difference.
   return isReadable && (sizeBytes + files * FILE_BYTES <= COMPARED_BYTES || Boolean(known?.compared?.unreadable));
 }

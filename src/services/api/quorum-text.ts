@@ -8,9 +8,9 @@ export function quorumText({ quorum, voters, master, voting }: Omit<Status, 'pee
   const count = `${quorum.alive} of ${voters.length} voters in reach, ${quorum.needed} needed (${voters.join(', ')})`;
   if (quorum.ok) return `yes: ${count}`;
   if (quorum.alive < quorum.needed) return `NO: ${count}`;
-  if (voting?.outgoing != null && !voting.hasMajority)
+  if (voting.outgoing !== null && !voting.hasMajority)
     return `NO: the voters are changing, and too few of the previous ones are in reach (${voting.outgoing.join(', ')})`;
-  if (master === null && voting?.cutOff !== undefined)
+  if (master === null && voting.cutOff !== undefined)
     return `NO: this machine follows no master and has no connection to ${voting.cutOff.join(', ')}, which others reach; see task-org network status`;
   const state = master === null ? 'no master is elected yet' : 'the master is not confirmed';
   return `not yet: ${count}, but ${state}; if this lasts, compare task-org cluster status on the other machines`;
@@ -20,9 +20,8 @@ export function quorumText({ quorum, voters, master, voting }: Omit<Status, 'pee
 export const groupsText = (groups: readonly (readonly string[])[]): string =>
   groups.map((group) => group.join(', ')).join(' | ');
 
-/** What an operator should know about the voters; usually nothing. A peer of an earlier release does not report `voting`. */
+/** What an operator should know about the voters; usually nothing. */
 export function voterNotes({ voters, voting, peers, master, tieBreaker }: Status): string[] {
-  if (voting === undefined) return [];
   const notes: string[] = [];
   if (voting.outgoing !== null) notes.push(`changing from ${voting.outgoing.join(', ')} to ${voters.join(', ')}`);
   for (const name of voting.catchingUp)

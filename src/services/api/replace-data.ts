@@ -4,17 +4,14 @@ import { dependentsOf } from '#core/state/groups.ts';
 import {
   beginReplacement,
   endReplacement,
-  REPLACEMENT_VERSION,
   type ReplacementKind,
   replacements,
   stopForReplacement,
 } from '#core/state/replacements.ts';
-import { IN_PLACE_VERSION } from '#core/state/replicated-volumes.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
-import { INSTANTS_VERSION, MAX_INSTANT_SETS } from '#model/instants.ts';
+import { MAX_INSTANT_SETS } from '#model/instants.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
 import type { RestoreTarget } from '#model/restore-needs.ts';
 import { whySharedVolumesAreBusy } from '#model/shared-volumes.ts';
@@ -25,7 +22,6 @@ import { prepareRestore } from './restore-plan.ts';
 import type { ReplacedData } from './schemas-data.ts';
 import { untilGone } from './stop-task.ts';
 import { watchPrimaries } from './watch-primaries.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { expectNoConflict } from './operations.ts';
 
 // The one way to replace the data of tasks. core/state/README.md has the safety argument.
@@ -54,10 +50,10 @@ export interface DataReplacement {
   readonly readsData: boolean;
   /**
    * Stores the new data, and records nothing. Called once nothing writes and the records are current. Returns the commands to
-   * propose in order, of which only the last may change data. `id` is undefined until every machine is upgraded.
+   * propose in order, of which only the last may change data.
    * `warnings` name the data whose last writes may be in no backup.
    */
-  stage(id: string | undefined, warnings: readonly string[]): Promise<readonly Command[]> | readonly Command[];
+  stage(id: string, warnings: readonly string[]): Promise<readonly Command[]> | readonly Command[];
 }
 
 const RESUME_RETRY_MS = 1000;
@@ -92,28 +88,16 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
   const newestOf = (set: DataSetId): string | undefined => newestBackup(peer.state().dataSets.get(set))?.root;
   const tasks = stop.flat();
   const { kind } = replacement;
-  const isGuarded = clusterSupports(peer.state(), OPERATIONS_VERSION);
-  if (isGuarded && kind !== 'update')
-    await expectNoConflict(ctx, what, { kind, tasks: idsOf(tasks), driver: ctx.self });
+  if (kind !== 'update') await expectNoConflict(ctx, what, { kind, tasks: idsOf(tasks), driver: ctx.self });
   expectStoppable(tasks);
   // Its undo must have the last writes.
   const expectPrimaries = watchPrimaries(ctx, kind === 'restore' ? sets : []);
-  const id = clusterSupports(peer.state(), REPLACEMENT_VERSION)
-    ? Buffer.from(ctx.random.bytes(16)).toString('hex')
-    : undefined;
-  // Without a record, only this peer can start the tasks again.
-  const desire = async (some: readonly TaskRecord[], desired: TaskRecord['desired']): Promise<void> => {
-    for (const task of some.filter((one) => one.desired === 'running'))
-      await propose({ type: 'task.desire', ...metaOf(ctx), taskId: task.id, desired, restart: false });
-  };
+  const id = Buffer.from(ctx.random.bytes(16)).toString('hex');
   try {
-    if (id !== undefined) {
-      inProgress.add(id);
-      const body = { id, what: what.slice(0, 256), tasks: idsOf(tasks), keepStopped: idsOf(keepStopped) };
-      const keeps = clusterSupports(peer.state(), IN_PLACE_VERSION) &&
-        targets.length > 0 && { keeps: targets.map(({ root }) => root) };
-      await propose(beginReplacement.create(metaOf(ctx), { ...body, ...(isGuarded && { kind }), ...keeps }));
-    }
+    inProgress.add(id);
+    const body = { id, kind, what: what.slice(0, 256), tasks: idsOf(tasks), keepStopped: idsOf(keepStopped) };
+    const keeps = targets.length > 0 && { keeps: targets.map(({ root }) => root) };
+    await propose(beginReplacement.create(metaOf(ctx), { ...body, ...keeps }));
     await replacement.ahead?.(targets);
     const { isWhole = !readsData, isDown } = replacement;
     const compared = isWhole && !isDown ? targets : [];
@@ -126,8 +110,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
         isDown,
       );
     for (const wave of stop) {
-      if (id === undefined) await desire(wave, 'stopped');
-      else await propose(stopForReplacement.create(metaOf(ctx), { id, tasks: idsOf(wave) }));
+      await propose(stopForReplacement.create(metaOf(ctx), { id, tasks: idsOf(wave) }));
       await settleAll(wave.map((task) => untilGone(ctx, task, SLOW_STOP_HINT)));
     }
     // The members of a group stop with its owner, and the users of a folder task with that.
@@ -144,7 +127,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     const before = sets.map(newestOf);
     if (replacement.stack && warnings.length === 0) await markInstant(ctx, sets);
     for (const command of commands) {
-      const isCommit = id !== undefined && command === commands.at(-1);
+      const isCommit = command === commands.at(-1);
       await propose(isCommit ? { ...command, commits: [...(command.commits ?? []), id] } : command).catch(
         async (error: unknown) => {
           // An attempt whose answer was lost may have been applied, before a master gave this peer up and ended the replacement.
@@ -162,16 +145,11 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     if (kind === 'restore') warnings.push(...sets.flatMap((set) => ctx.views.dataWarnings(set)));
     return { items, ...(warnings.length > 0 && { warnings }) };
   } finally {
-    if (id === undefined) {
-      const ran = tasks.filter((task) => !keepStopped.includes(task) && peer.state().tasks.has(task.id));
-      await desire(ran.reverse(), 'running');
-    } else {
-      // If this fails too, `resumeAbandoned` or the next master starts the tasks.
-      await propose(endReplacement.create(metaOf(ctx), { id })).catch((error: unknown) =>
-        ctx.log.warn({ what, error: toTaskOrgError(error).message }, 'the tasks start once a master answers'),
-      );
-      inProgress.delete(id);
-    }
+    // If this fails too, `resumeAbandoned` or the next master starts the tasks.
+    await propose(endReplacement.create(metaOf(ctx), { id })).catch((error: unknown) =>
+      ctx.log.warn({ what, error: toTaskOrgError(error).message }, 'the tasks start once a master answers'),
+    );
+    inProgress.delete(id);
   }
 }
 
@@ -182,7 +160,7 @@ async function markInstant(ctx: ApiContext, sets: readonly DataSetId[]): Promise
     const root = newestBackup(state.dataSets.get(set))?.root;
     return root === undefined ? [] : { set, root };
   });
-  if (!clusterSupports(state, INSTANTS_VERSION) || backups.length < 2 || backups.length > MAX_INSTANT_SETS) return;
+  if (backups.length < 2 || backups.length > MAX_INSTANT_SETS) return;
   const meta = metaOf(ctx);
   await ctx.driver.propose(recordInstant.create(meta, { at: meta.at, backups }));
 }

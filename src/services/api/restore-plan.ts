@@ -1,10 +1,8 @@
 import { lastStartUp, restoreDowntimeMs } from '#core/backup/recovery-estimate.ts';
 import { diskShortage, roomAtNextMount, roomInNewVolume, type Shortage, shortageIn } from '#core/backup/restore-fit.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { IN_PLACE_VERSION } from '#core/state/replicated-volumes.ts';
 import type { TaskSlot } from '#core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -94,9 +92,8 @@ export async function restoreCost(
   if (owner === undefined)
     return { inPlace: false, reason: 'its task was removed', writeBytes: sizeBytes, downtimeMs: null };
   const storesChanges = typeof change === 'string' && !isOffsiteOnly(owner.task.spec);
-  const way = clusterSupports(state, IN_PLACE_VERSION)
-    ? await wayOf(ctx, set, owner, storesChanges ? await storeChanges(ctx, set, owner, PLAN_WAIT_MS) : '')
-    : { machines: [], spaces: new Map(), reason: 'some machines run an older release' };
+  const backupError = storesChanges ? await storeChanges(ctx, set, owner, PLAN_WAIT_MS) : '';
+  const way = await wayOf(ctx, set, owner, backupError);
   const { reason } = way;
   let needs = { entries: files, writeBytes: sizeBytes };
   if (reason === '')
@@ -199,7 +196,7 @@ export async function prepareRestore(
 ): Promise<void> {
   const { peer } = ctx.driver;
   const owner = ownerOf(peer.state(), set);
-  if (owner?.task.spec.backup === undefined || !clusterSupports(peer.state(), IN_PLACE_VERSION)) return;
+  if (owner?.task.spec.backup === undefined) return;
   const backupError = isDown ? '' : await storeChanges(ctx, set, owner, LIMITS.dataWorkMs);
   if (backupError !== '' && isOffsiteOnly(owner.task.spec))
     throw offsiteOnlyError(owner.task.spec.name, `this needs a whole backup first, which failed: ${backupError}`);

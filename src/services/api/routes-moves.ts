@@ -16,8 +16,6 @@ import { pinningPaths } from '#core/state/host-pins.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { folderSetLedBy, folderSetOf, residentsOfSet, tieOf } from '#core/state/folder-sets.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '#model/operations.ts';
 import { expectNoConflict } from './operations.ts';
 
 const TELL_MS = 5_000;
@@ -65,7 +63,7 @@ export function moveRoutes(app: Routes, ctx: ApiContext): void {
       const target: NodeId | null = to === undefined ? null : findNode(peer, to);
       if (target === state.node && !cancel)
         throw new TaskOrgError('refused', `${task.spec.name} runs on ${to} already`);
-      const canWait = !cancel && clusterSupports(peer.state(), OPERATIONS_VERSION) && { canWait: true };
+      const canWait = !cancel && { canWait: true };
       const move = (to: NodeId | null): Promise<Static<typeof ChangeView>> =>
         proposeOrThrow(ctx, what, { type: 'slot.move', taskId: task.id, slot, to, ...canWait });
       if (cancel) return await move(state.node);

@@ -4,15 +4,12 @@ import { TaskOrgError } from '#model/errors.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { ExecOptions } from '#ports/runtime.ts';
 import { decodeFrames, encodeFrame, FRAME } from '../remote/stream-frames.ts';
-import { type ApiContext, expectVersion } from './context.ts';
+import type { ApiContext } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
 import { bytesOf, fields, route, type Routes, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
 import { FRAMES_TYPE, sendFrames } from './streaming.ts';
 import { listing, nodeName } from './views.ts';
-
-/** An older peer would ignore the option and stay attached. */
-const DETACH_SINCE = 9;
 
 /** Exec options, as JSON in base64url. */
 export const EXEC_HEADER = 'x-task-org-exec';
@@ -37,7 +34,6 @@ export function replicaRoutes(app: Routes, ctx: ApiContext): void {
     async (request, reply) => {
       const task = findTaskOrContainer(peer, request.params.task);
       const options = execOptions(request.headers[EXEC_HEADER]);
-      if (options.detach) expectVersion(ctx, DETACH_SINCE, 'exec --detach');
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
       expectOpenToClients(peer.state(), task.spec);

@@ -3,7 +3,6 @@ import { SHRINK_VOTERS_SETTING } from '#core/consensus/voters.ts';
 import { Closed } from '#model/closed.ts';
 import { LIMITS } from '#model/limits.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
-import { expectReplicationSupported } from './default-replication.ts';
 import { fields, flag, route, type Routes } from './openapi.ts';
 import { ChangeView, itemsOf } from './schemas.ts';
 import { REPLICATION_SETTING } from '#core/state/default-protection.ts';
@@ -36,7 +35,6 @@ export function settingRoutes(app: Routes, ctx: ApiContext): void {
     async ({ body: { shrinkVoters, replication } }) => {
       const set = (key: string, value: string) =>
         proposeOrThrow(ctx, 'cluster configure', { type: 'setting.set', key, value });
-      if (replication === 'sync') expectReplicationSupported(ctx.driver.peer.state());
       const change = replication && (await set(REPLICATION_SETTING, replication));
       return shrinkVoters === undefined ? change : set(SHRINK_VOTERS_SETTING, shrinkVoters ? 'on' : '');
     },

@@ -71,14 +71,12 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
   const withData = withDefaultReplication(view, withSocket, document, current);
   const spec = withDefaultExclusivity(view, withData, document, current);
   if (current !== undefined) expectMachineFor(view, spec, current);
-  const released = withoutExplicitSignal(spec);
-  if (!clusterSupports(state, 8)) return released;
   const admitted = ctx.admit(spec);
   const earlier = id === undefined ? undefined : state.tasks.get(taskId(id));
-  const asBefore = [released, withoutExplicitSignal(withData)];
+  const asBefore = [withoutExplicitSignal(spec), withoutExplicitSignal(withData)];
   const unchanged = earlier && asBefore.find((one) => sameValue(withoutPins(earlier.spec), one));
   if (unchanged !== undefined) return unchanged;
-  return withDefaultRetention(state, admitted, document);
+  return withDefaultRetention(admitted, document);
 }
 
 /** A running replica stays where it is while no machine meets its new constraints, so the update would seem to succeed. */

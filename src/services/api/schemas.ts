@@ -242,20 +242,17 @@ export const ClusterView = Type.Object({
   term: Type.Number(),
   quorum: Type.Object({ needed: Type.Number(), alive: Type.Number(), ok: Type.Boolean() }),
   voters: Type.Array(Type.String()),
-  /** Absent from peers of earlier releases. */
-  voting: Type.Optional(
-    Type.Object({
-      hasMajority: Type.Boolean({ description: 'enough voters are in reach, with or without a master' }),
-      outgoing: Nullable(Type.Array(Type.String(), { description: 'the previous voters, during a change' })),
-      catchingUp: Type.Array(Type.String(), { description: 'voters whose log was lost or rolled back' }),
-      cutOff: Type.Optional(
-        Type.Array(Type.String(), {
-          description: 'live voters that receive no records; without a master, those that this peer does not reach',
-        }),
-      ),
-      shrink: Type.Boolean({ description: 'the setting shrinkVoters' }),
-    }),
-  ),
+  voting: Type.Object({
+    hasMajority: Type.Boolean({ description: 'enough voters are in reach, with or without a master' }),
+    outgoing: Nullable(Type.Array(Type.String(), { description: 'the previous voters, during a change' })),
+    catchingUp: Type.Array(Type.String(), { description: 'voters whose log was lost or rolled back' }),
+    cutOff: Type.Optional(
+      Type.Array(Type.String(), {
+        description: 'live voters that receive no records; without a master, those that this peer does not reach',
+      }),
+    ),
+    shrink: Type.Boolean({ description: 'the setting shrinkVoters' }),
+  }),
   soleRelays: Type.Optional(
     Type.Array(
       Type.Object({

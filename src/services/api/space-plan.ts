@@ -87,8 +87,7 @@ function usableMachines(
       (sum, one) => sum + (one.holds.includes('backup') ? one.neededBytes && one.bytes : 0),
       0,
     );
-    // An earlier release does not tell the setting, which is at most what the chunk store may not take.
-    const keepFreeBytes = told?.keepFreeBytes ?? Math.min(reserveFor('backup', ledger), reported - (room ?? 0));
+    const keepFreeBytes = told?.keepFreeBytes ?? Math.min(reserveFor('backup', ledger), reported);
     const backupRoomBytes = Math.min((room ?? reported) - backedUp, freeBytes - keepFreeBytes);
     const canReplicate = !witness && facts.resources.canReplicate === true;
     return { id, name, witness, freeBytes, backupRoomBytes, keepFreeBytes, canReplicate };

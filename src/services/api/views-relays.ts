@@ -19,7 +19,7 @@ export const viewSeparated = (peer: Peer, node: NodeId): string[][] =>
 
 export function viewSoleRelays(peer: Peer): NonNullable<ClusterView['soleRelays']> {
   const reach = reachOf(peer);
-  // Members of earlier releases use no relay, but depend on a voter that they all reach in the same way.
+  // Members that use no relay may still depend on a voter, if it is the only machine that they all reach.
   return [...new Set([...relaysInUse(reach), ...reach.voters])]
     .map((id) => ({
       name: nodeName(peer, id),

@@ -1,6 +1,5 @@
-import { isLargeData, LEASES_VERSION } from '#core/backup/holders.ts';
+import { isLargeData } from '#core/backup/holders.ts';
 import { backupOf, type ChunkId, type DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { isHostPathSet } from '#model/host-path-backups.ts';
 import { formatBytes } from '#model/human-units.ts';
@@ -104,8 +103,7 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases, spa
   };
 
   return {
-    isLarge: (sizeBytes): sizeBytes is number =>
-      isLargeData(sizeBytes ?? 0) && clusterSupports(peer.state(), LEASES_VERSION),
+    isLarge: (sizeBytes): sizeBytes is number => isLargeData(sizeBytes ?? 0),
     lease: (to, key, root, needBytes, signal) =>
       request(to, { key, sender: peer.self, root, base: baseAt(key, to), needBytes }, signal),
     push,

@@ -3,7 +3,7 @@ import { type packError, unpackError } from '#adapters/worker/messages.ts';
 import { Moved, serve } from '#adapters/worker/serve.ts';
 import { PendingRequests } from '#driver/pending-requests.ts';
 import type { ChunkId } from '#model/backups.ts';
-import { containing, matching } from '#model/name-patterns.ts';
+import { matching } from '#model/name-patterns.ts';
 import type { ChunkFiles } from '#ports/chunks.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
@@ -100,8 +100,8 @@ const methods = {
   parts: reading(async (_call, one) => (await one.root()).parts.map(({ name }) => name)),
   survey: reading(({ path }, one) => surveyPart(one, path)),
   lookUp: reading(({ path }, one) => lookUp(one, path)),
-  entries: reading(async ({ path, search, match, ...paging }, one) => {
-    const isWanted = match ? matching(match) : search ? containing(search) : undefined;
+  entries: reading(async ({ path, search, match = search, ...paging }, one) => {
+    const isWanted = match ? matching(match) : undefined;
     if (!paging.sort) return await pageOf(entries(one, path, paging.after, isWanted), paging.limit);
     const page = sortedPage<TreeEntry>(paging);
     for await (const entry of entries(one, path, path, isWanted)) page.add(entry);

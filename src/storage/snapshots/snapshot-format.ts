@@ -15,8 +15,6 @@ import { Bytes, Closed, checker, Str, Whole } from '#model/record-schemas.ts';
 const VERSION = 1;
 /** A data set's parts are its volumes and its work directory. */
 export const MAX_PARTS = 512;
-/** What peers before records version 11 can read. */
-export const MAX_PARTS_BEFORE_V11 = 64;
 /** Children of one index chunk. At 32 bytes each, they fit easily into a chunk. */
 const MAX_BELOW = 8192;
 /** With a hundred children per inner node, this allows more files than any disk holds. */

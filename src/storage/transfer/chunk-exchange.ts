@@ -37,7 +37,7 @@ import type { DirectChannel } from './direct-channel.ts';
 // the receiver lacks, and the receiver sets its pace (the `BulkStream` protocol).
 
 const METHOD_MISSING = 'chunks.missing';
-/** Like `chunks.missing`, but pins nothing. Since records version 13. */
+/** Like `chunks.missing`, but pins nothing. */
 const METHOD_MISSING_LEASED = 'chunks.missing-leased';
 const METHOD_LEASE = 'chunks.lease';
 export const METHOD_PUT = 'chunks.put';
@@ -92,7 +92,7 @@ export interface ChunkExchange {
   fetch(content: Content, from: readonly NodeId[], signal: AbortSignal, options?: TransferOptions): Promise<number>;
   /** The stored forms of a few chunks, in order, from this store or else from `from` in turn. Stores nothing. Throws not_found. */
   read(ids: readonly ChunkId[], from: readonly NodeId[], signal: AbortSignal): Promise<Uint8Array[]>;
-  /** Asks a peer to keep a snapshot (`blobs/large-snapshots.ts`). Needs records version 13. */
+  /** Asks a peer to keep a snapshot (`blobs/large-snapshots.ts`). */
   lease(to: NodeId, request: LeaseRequest, signal: AbortSignal): Promise<Leased>;
   serveLeases(serve: ServeLease): void;
   /** Returns undefined for other methods. */

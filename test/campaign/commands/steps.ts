@@ -11,7 +11,7 @@ import type { Command, Session } from './session.ts';
 const DOCKER_ENTRIES: Entries = new Set(numbered('docker-volume', 5));
 export const ATTEMPTS = 4;
 /** The way back that a message names. */
-const UNDO = /task-org ((?:volume promote|(?:backup )?restore|compose -p \S+ restore-files) [\w., -]*\w)/g;
+const UNDO = /task-org ((?:restore|compose -p \S+ restore-files) [\w., -]*\w)/g;
 
 /** A manual backup of the stack, and what the application had acknowledged when it was taken. */
 export interface SavePoint {
@@ -30,9 +30,9 @@ const on = (mount: string, effect: Effect): Map<string, Effect> => new Map([[mou
 function wayBack(output: string, replaced: readonly { readonly keptIn?: string | undefined }[]): string | undefined {
   const named = [...output.matchAll(UNDO)].at(-1)?.[1];
   if (!output.includes('become a branch once')) return named;
-  const set = /^(?:volume promote|(?:backup )?restore) (\w\S*) (?:--backup )?\w+$/.exec(named ?? '')?.[1];
+  const set = /^restore (\w\S*) --backup \w+$/.exec(named ?? '')?.[1];
   const [branch, ...others] = new Set(replaced.map(({ keptIn }) => keptIn));
-  return set && branch?.startsWith('baf') && others.length === 0 ? `backup restore ${set} ${branch}` : undefined;
+  return set && branch?.startsWith('baf') && others.length === 0 ? `restore ${set} --backup ${branch}` : undefined;
 }
 
 export class Steps {
@@ -270,10 +270,12 @@ export class Steps {
   async restore(kind: StepKind, { ids, mainId, mainMounts, state }: SavePoint): Promise<Omit<Command, 'name'>> {
     const session = this.#session;
     const isStack = kind === 'restore-stack';
-    const what = isStack ? ['--stack', session.project.name, ...ids] : [await session.holder(), mainId];
+    const what = isStack
+      ? ['--stack', session.project.name, '--data-only', '--backup', ids.join()]
+      : [await session.holder(), '--backup', mainId];
     const restored = [...state].filter(([mount]) => isStack || mainMounts.includes(mount));
     return {
-      args: ['backup', 'restore', ...what, '--yes'],
+      args: ['restore', ...what, '--yes'],
       must: new Map(restored.map(([mount, entries]) => [mount, replace(entries)])),
       // A backup from before an import lacks that volume, which then starts from the imported files.
       may: this.reverting((mount) => mount === '/host' && !state.has(mount) && !this.isOnHostPath),

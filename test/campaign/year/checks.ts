@@ -109,7 +109,7 @@ export async function putBack(
   await until(`a backup of ${project} has ${path}`, BACKUP_WITHIN_MS, isSaved, 500);
   await inApp(site, host, project, `rm ${path}; sync /data`);
   await between();
-  await site.must(host, ['volume', 'restore', '--yes', `${project}-app:${path}`]);
+  await site.must(host, ['restore', '--yes', `${project}-app:${path}`]);
   const content = await inApp(site, host, project, `cat ${path}`);
   if (content !== name) throw new Finding('lost', `${path} of ${project} was restored as '${content}'`);
 }

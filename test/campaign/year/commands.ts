@@ -85,7 +85,7 @@ export const PLAYS: Readonly<Record<Command, (turn: Turn) => Promise<unknown>>> 
     await site.must(from, ['backup', 'now', task]);
     const id = (await listBackups(site)).find((backup) => backup.task === task && backup.newest)?.id ?? '';
     expectRewind(leastCount);
-    await run('backup', 'restore', '--yes', task, id);
+    await run('restore', '--yes', task, '--backup', id);
   },
   backup: ({ run, project }) => run('backup', 'now', '--stack', project),
   verify: ({ run, project }) => run('volume', 'verify', `${project}-app`),

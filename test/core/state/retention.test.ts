@@ -88,10 +88,10 @@ describe('tiers', () => {
 
 describe('backup.keep', () => {
   const task = { name: 'db', image: 'db', volumes: ['data:/data'] };
-  function specOf(document: unknown, cluster = init8) {
+  function specOf(document: unknown) {
     const parsed = parseTaskDocument(document);
     if (!parsed.ok) throw new Error(JSON.stringify(parsed.issues));
-    return withDefaultRetention(story(cluster).state, parsed.spec, document);
+    return withDefaultRetention(parsed.spec, document);
   }
 
   it.each([
@@ -103,9 +103,6 @@ describe('backup.keep', () => {
     const spec = specOf({ ...task, backup });
     expect([spec.backup?.keep, spec.backup?.tiers]).toEqual([keep, tiers]);
     expect(specOf(documentOf(spec))).toEqual(spec);
-  });
-  it('has no default tiers until every peer supports them', () => {
-    expect(specOf(task, init).backup).not.toHaveProperty('tiers');
   });
   it.each([0, 'all', { monthly: 1 }, { last: 0 }, { daily: 60, hourly: 60 }])('%j is refused', (keep) => {
     expect(() => specOf({ ...task, backup: { keep } })).toThrow('backup.keep');

@@ -15,7 +15,7 @@ test('a running task gets its data from a snapshot, and its last writes are kept
   await user.sh('db', 'echo new >data/row');
   const output = await user.restore('db');
   expect(await user.sh('db', 'cat data/row')).toBe('old');
-  const [, branch = ''] = /task-org backup restore db\.0 (\w+)\n$/.exec(output) ?? [];
+  const [, branch = ''] = /task-org restore db\.0 --backup (\w+)\n/.exec(output) ?? [];
   expect(await user.backups()).toContainEqual(expect.stringMatching(`^db.0 branch .*${branch}$`));
   const { stdout } = await cluster.cli(1, ['volume', 'export', '--backup', branch, 'db']);
   expect(stdout).toContain('new\n');

@@ -39,7 +39,7 @@ test('no restore takes a part of a database, whichever side has the other files'
   const fromExport = '--from ./usb --key-file usb.key --at now --yes';
   for (const path of ['/book/then/app.db', '/book/now/app.db']) {
     expect(await user.run('.', `restore ledger:${path} ${fromExport}`)).toMatchObject(REFUSED);
-    expect(await user.run('.', `volume restore ledger:${path} --backup ${backup} --yes`)).toMatchObject(REFUSED);
+    expect(await user.run('.', `restore ledger:${path} --backup ${backup} --yes`)).toMatchObject(REFUSED);
   }
   expect([filesIn('then'), filesIn('now')]).toEqual([{ 'app.db': 'new' }, { 'app.db': 'new', 'app.db-wal': 'new' }]);
 

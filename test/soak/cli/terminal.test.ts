@@ -114,7 +114,7 @@ it('backup policy quotes its hooks, and a restore says how it read --at', async 
     "before: sh -c 'echo a b'",
   );
   for (const restore of [
-    ['backup', 'restore', 'database'],
+    ['restore', 'database'],
     ['cluster', 'restore', '--from', cluster.dir],
   ])
     expect((await cluster.cli(1, [...restore, '--at', '2020-05-31T10:00+02:00'])).stderr).toContain(

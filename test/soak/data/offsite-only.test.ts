@@ -184,7 +184,7 @@ describe.skipIf(lacks('volumes'))('a volume whose history is off-site', { timeou
     const before = checksums(photos());
     for (const what of ['lib:/data/photos/a1', 'lib']) {
       writeFileSync(join(photos(), 'a1'), 'damaged', { flush: true });
-      const { code, stderr } = await cluster.cli(lib.via, ['offsite', 'restore', 'vault', what, '--yes']);
+      const { code, stderr } = await cluster.cli(lib.via, ['restore', what, '--from', 'vault', '--at', 'now', '--yes']);
       expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('first stores a whole backup') });
       ({ primary } = await lib.inSync());
       expect(checksums(photos())).toBe(before);

@@ -1,9 +1,6 @@
-import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { apiSocket } from '#chaos/scenario/peer-command.ts';
-import { ApiClient } from '#client/api-client.ts';
 import { setKeptXattr } from '#storage/snapshots/tree.ts';
 import { sleeper, TestCluster } from '#test/fixtures/cluster.ts';
 import { chunkFilesOf } from '#test/fixtures/data-machines.ts';
@@ -48,37 +45,17 @@ it.skipIf(lacks('linux'))('restores an off-site folder exactly, after listing wh
   await user.sh('db', 'cd data; rm in/*; for i in $(seq 11 33); do echo $i >in/new$i; done; echo late >out');
   const asked = await cluster.cli(
     1,
-    user.restoreArgs('db:/data/in').filter((arg) => arg !== '--yes'),
+    user.restoreArgs('db:/data/in', '--delete').filter((arg) => arg !== '--yes'),
   );
   expect(asked.stderr.match(/^delete .*/gm)).toEqual(
     Array.from({ length: 20 }, (_, i) => `delete  /data/in/new${11 + i}`),
   );
   expect(asked.stderr).toMatch(/4 added, 0 replaced, 23 deleted.*nothing was changed/s);
   expect(await user.sh('db', 'ls data/in | wc -l')).toBe('23');
-  await user.restore('db:/data/in');
+  await user.restore('db:/data/in', '--delete');
   expect(describeTree(join(await volume(), 'in'))).toEqual(before);
   expect(await user.sh('db', 'cd data; cat out; stat -c %h in/a; du -m in/disk | cut -f1')).toBe('late 2 1');
 });
-
-it.skipIf(lacks('linux', 'program:tar'))(
-  'replaces a path by a tar archive through the route of earlier releases',
-  async () => {
-    execFileSync('sh', ['-ec', 'mkdir -p volume/data/tar; echo sent >volume/data/tar/file; tar cf in.tar volume'], {
-      cwd: cluster.dir,
-    });
-    const put = (path: string) =>
-      new ApiClient({ host: apiSocket(cluster.dataDir(1)) }).stream(
-        'PUT',
-        `/v1/import/files?set=db.0&path=${path}`,
-        { 'content-type': 'application/x-tar' },
-        fs.createReadStream(local('in.tar')),
-      );
-    await expect(put('volume/data/tar/file/none')).rejects.toThrow('does not hold');
-    await expect(put('other/tar')).rejects.toThrow('in no part');
-    (await put('volume/data/tar')).resume();
-    expect(await user.sh('db', 'cat data/tar/file data/out')).toBe('sent late');
-  },
-);
 
 it.skipIf(lacks('linux'))('moves only one file to copy it into or out of a large backup', async () => {
   await user.sh('db', `head -c ${BULK_BYTES} /dev/urandom >data/bulk`);

@@ -56,7 +56,7 @@ describe('replacing the data of a task', () => {
   async function restoreWith(node: number, fault: () => unknown) {
     rmSync(file('.stopping'), { force: true });
     writeFileSync(file('.slow'), '');
-    const ended = cluster.cli(node, ['backup', 'restore', 'db', backup, '--yes']);
+    const ended = cluster.cli(node, ['restore', 'db', '--backup', backup, '--yes']);
     await until('it is stopping', WAIT_MS, () => existsSync(file('.stopping')));
     const count = acks().length;
     await fault();

@@ -135,7 +135,7 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await db.cli('backup', 'now', 'db');
     const [backup] = (await cluster.client(db.via).backups('db')).items.toSorted((a, b) => b.at - a.at);
     writeFileSync(marker, 'mistake');
-    await db.cli('backup', 'restore', 'db', backup?.id ?? '', '--yes');
+    await db.cli('restore', 'db', '--backup', backup?.id ?? '', '--yes');
     await cluster.untilRunning(db.via, 'db');
     expect(readFileSync(join(dataOn((await db.inSync()).primary), 'marker'), 'utf8')).toBe('before');
     // The restore took the count back, so the report's last number is true only once the new process has written.

@@ -30,7 +30,7 @@ describe.skipIf(lacks('volumes'))('a restore of a replicated volume', () => {
   }
   /** A restore takes the count back, so the earlier lines of the report no longer apply. */
   async function restore(backup: string): Promise<string> {
-    const { code, stderr } = await cluster.cli(db.via, ['backup', 'restore', 'db', backup, '--yes']);
+    const { code, stderr } = await cluster.cli(db.via, ['restore', 'db', '--backup', backup, '--yes']);
     expect(code, stderr).toBe(0);
     await cluster.untilRunning(db.via, 'db');
     writeFileSync(join(cluster.dir, 'db.report'), '');
@@ -101,7 +101,7 @@ describe.skipIf(lacks('volumes'))('a restore of a replicated volume', () => {
       manual.push((await db.cli('backup', 'now', 'idle')).split(/[ ,]/)[1] ?? '');
     }
     const [first = '', precious = ''] = manual;
-    await db.cli('backup', 'restore', 'idle', first, '--yes');
+    await db.cli('restore', 'idle', '--backup', first, '--yes');
     expect(await db.cli('volume', 'branches', 'idle')).toContain(precious);
     await db.cli('volume', 'discard', 'idle', precious, '--yes');
     expect(await db.cli('volume', 'branches', 'idle')).not.toContain(precious);

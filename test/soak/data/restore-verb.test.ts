@@ -72,7 +72,7 @@ test('a missing folder comes back while the task runs, and a name that it has ta
   fs.rmSync(cat);
   const body = { path: '/data/album', backup, restart: 'never' };
   await expect(cluster.call(3, 'POST', '/v1/volumes/plain/restore-files', body)).rejects.toThrow('without a restart');
-  expect(await ok(`backup restore plain ${backup} -y`)).toContain('gets the data at its next start');
+  expect(await ok(`restore plain --backup ${backup} -y`)).toContain('gets the data at its next start');
   expect(await ok('restore plain')).toContain(backup);
 });
 

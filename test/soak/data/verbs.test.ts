@@ -105,8 +105,8 @@ describe('the data of a task', { timeout: 180_000 }, () => {
   it('goes back to an earlier state; the later one is an undo point, compared and taken up again', async () => {
     await write('two');
     const [newest, former] = await backups();
-    expect(await refused('backup', 'restore', 'notes', String(former?.id))).toContain('--yes');
-    await ok('backup', 'restore', 'notes', '--at', new Date(Number(newest?.at) - 1).toISOString(), '--yes');
+    expect(await refused('restore', 'notes', '--backup', String(former?.id))).toContain('--yes');
+    await ok('restore', 'notes', '--at', new Date(Number(newest?.at) - 1).toISOString(), '--yes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));
     expect(await list()).toBe('again');
     const branches = await rows<BackupView>('volume', 'branches', 'notes');
@@ -114,7 +114,7 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     expect(branches).toMatchObject([{ isUndoPoint: true, replacedBy: former?.id }]);
     expect(await ok('ps')).not.toContain('LOST WRITES');
     expect(await ok('volume', 'diff', 'notes')).toBe('~ volume/data/list  6B -> 4B\n');
-    await ok('volume', 'promote', 'notes', String(newest?.id), '--yes');
+    await ok('restore', 'notes', '--backup', String(newest?.id), '--yes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));
     expect(await list()).toBe('two');
     const [left] = await rows<BackupView>('volume', 'branches', 'notes');

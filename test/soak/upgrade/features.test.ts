@@ -210,7 +210,7 @@ describe.skipIf(lacks('release'))('an upgrade from the previous release', { time
 
   test('a backup that the release took restores', async () => {
     writeFileSync(await rowsFile(cluster), 'overwritten');
-    expect(await cluster.cli(1, ['backup', 'restore', 'db', releasedBackup, '--yes'])).toMatchObject({ code: 0 });
+    expect(await cluster.cli(1, ['restore', 'db', '--backup', releasedBackup, '--yes'])).toMatchObject({ code: 0 });
     await eventually(async () => expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written by the release'));
   });
 

@@ -381,7 +381,9 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
       await expect.poll(names, WAIT).toEqual(['Été/']);
       const found = async (flag: string) =>
         (await cluster.cli(2, ['volume', 'files', 'album', '--backup', backup, flag, 'creme*'])).stdout;
-      expect([await found('--match'), await found('--search')]).toEqual([expect.stringContaining('Crème.HEIC'), '']);
+      expect([await found('--match'), await found('--search')]).toEqual(
+        Array(2).fill(expect.stringContaining('Crème.HEIC')),
+      );
     });
   });
 

@@ -68,7 +68,7 @@ test('puts a deleted file back with its owner, mode and time, and keeps later wr
   expect(await names('album:/data/trip')).toEqual(['trip/note']);
   expect(await names('album', '--deleted')).toEqual(['trip/cat.png']);
   await inTask('echo late >trip/late');
-  await ok('volume', 'restore', 'album:/data/trip/cat.png', '--yes');
+  await ok('restore', 'album:/data/trip/cat.png', '--yes');
   expect((await client.tasks.get('album')).state).toBe('running');
   expect(await inTask(`${describe}; cat trip/note trip/late`)).toBe(`${before}\ntwo\nlate`);
   expect(await rows('volume', 'branches', 'album')).toEqual([]);
@@ -107,7 +107,7 @@ test('serves contents only to operators, as downloads, and through no link', asy
 });
 
 test.skipIf(lacks('soak'))('shows what a folder replaces, deletes only on request, and can be undone', async () => {
-  const restore = (...flags: string[]) => cluster.cli(outsider, ['volume', 'restore', 'album:/data/trip', ...flags]);
+  const restore = (...flags: string[]) => cluster.cli(outsider, ['restore', 'album:/data/trip', ...flags]);
   expect((await restore('--yes')).stderr).toContain('choose a version');
   expect(await names('album:/data', '--compare', first)).toEqual(['trip/late', 'trip/note']);
   expect((await restore('--backup', first, '--delete', '--dry-run')).stdout).toMatch(
@@ -139,7 +139,7 @@ test.skipIf(lacks('soak', 'program:chromium'))(
       if (process.env.SCREENSHOTS) await page.screenshot({ path: join(process.env.SCREENSHOTS, `files-${name}.png`) });
     }
     await inTask('echo aside >trip/note; rm film');
-    await ok('backup', 'restore', 'album', first, '--yes');
+    await ok('restore', 'album', '--backup', first, '--yes');
     await inTask('rm trip/cat.png');
     await page.goto(await ok('ui', '--print'));
     await link(/^album$/);
@@ -178,14 +178,14 @@ test.skipIf(lacks('soak'))('takes a path as it prints it', async () => {
   await inTask('rm odd/*');
   const path = (await ok('volume', 'files', 'album:/data/odd', '--deleted')).split(' ').at(-1);
   expect(path).toBe('/data/odd/two\\x0alines');
-  await ok('volume', 'restore', `album:${path}`, '--yes');
+  await ok('restore', `album:${path}`, '--yes');
   expect(await inTask(`cat 'odd/two\nlines'`)).toBe('odd');
 });
 
 test.skipIf(lacks('soak'))("compares with a stopped task's last writes, and leaves it stopped", async () => {
   await inTask('echo last >trip/note');
   await ok('stop', 'album');
-  expect(await ok('volume', 'restore', 'album:/data/trip/note', '--backup', first, '--yes')).toMatch(/^replace /);
+  expect(await ok('restore', 'album:/data/trip/note', '--backup', first, '--yes')).toMatch(/^replace /);
   expect((await client.tasks.get('album')).state).toBe('stopped');
   await ok('start', 'album');
   expect(await inTask('cat trip/note')).toBe('one');
@@ -218,7 +218,7 @@ test.skipIf(lacks('soak'))('restores from an off-site disk that only another mac
   );
   expect(await names('album', '--deleted')).toEqual([]);
   expect(await names('album:/data', '--offsite')).toContain('film');
-  await ok('volume', 'restore', 'album:/data/film', '--offsite', '--yes');
+  await ok('restore', 'album:/data/film', '--offsite', '--yes');
   expect(await inTask('cksum film')).toBe(sum);
 });
 
@@ -236,7 +236,7 @@ test.skipIf(lacks('soak', 'program:rclone', 'program:weed', 'file:/usr/sbin/sshd
   const { items } = await cluster.call<Snapshots>(outsider, 'GET', '/v1/volumes/album/snapshots?offsite=true');
   const snapshot = items.find(({ id }) => id.startsWith(`${name}@`))?.id ?? 'none';
   expect(await names('album:/data', '--compare', snapshot)).toEqual(['film']);
-  await ok('volume', 'restore', 'album:/data/film', '--backup', snapshot, '--yes');
+  await ok('restore', 'album:/data/film', '--backup', snapshot, '--yes');
   expect(await inTask('cksum film')).toBe(sum);
   await cluster.call(1, 'DELETE', `/v1/offsite/${name}`);
 });

@@ -1,6 +1,5 @@
 import { posix } from 'node:path';
 import { type Command, Option } from 'commander';
-import { PART_OF_DATABASE } from '#model/databases.ts';
 import type { ApiClient } from '#client/api-client.ts';
 import { completedAt } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -9,13 +8,12 @@ import { clientAction, examples, formatOption } from '#terminal/command.ts';
 import { findOnHost } from '#terminal/host-path.ts';
 import { print, printWarnings, shortId, time } from '#terminal/output.ts';
 import { chooseSnapshot, describeFile, type Flags, LATEST, type Place, placeOf, volumesIn } from './cli/place.ts';
-import { restoreWithRestart } from './cli/restore.ts';
 import { type Differences, type Entries, type FileView, type MountPoint, PAGE_ROWS, type Versions } from './schemas.ts';
 
 export { restorePath } from './cli/restore.ts';
 
 async function listPath({ get }: Place, path: string, points: readonly MountPoint[], flags: Flags): Promise<void> {
-  const { backup, versions, deleted, compare, search, match, offsite, format } = flags;
+  const { backup, versions, deleted, compare, match, offsite, format } = flags;
   const show = (row: FileView, ...before: string[]): void =>
     print(format === 'json' ? JSON.stringify(row) : escapeLine([...before, describeFile(row, points)].join('  ')));
   if (versions || deleted) {
@@ -35,8 +33,8 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
   do {
     const paging = { path, after, limit: PAGE_ROWS.most };
     if (compare === undefined) {
-      const { entry, items, next } = await get<Entries>('entries', { ...paging, backup, search, match });
-      for (const one of entry && entry.kind !== 'directory' && !search && !match ? [entry] : items) show(one);
+      const { entry, items, next } = await get<Entries>('entries', { ...paging, backup, match });
+      for (const one of entry && entry.kind !== 'directory' && !match ? [entry] : items) show(one);
       after = next;
     } else {
       const { items, next } = await get<Differences>('differences', { ...paging, from: compare, to: backup });
@@ -49,20 +47,20 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
 export async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
   const place = await placeOf(client, (await findOnHost(client, text))?.source ?? text);
   const { offsite, at, versions, deleted, compare, format } = flags;
-  const search = flags.match || flags.search;
+  const match = flags.match ?? flags.search;
   const chosen = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);
   const backup = chosen ?? place.volume?.backup;
   const { items, mounts, mountPoints } = await volumesIn(place, backup);
-  const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup });
+  const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup, match });
   if (place.path !== '') {
     await list(place.path);
     const nested = mountPoints.filter((one) => one.at.startsWith(posix.join(place.path, '/')));
-    if (deleted || search || compare) for (const { path } of nested) await list(path);
+    if (deleted || match || compare) for (const { path } of nested) await list(path);
     return;
   }
   for (const item of items) {
     const { name = '', mountedAt = [] } = mounts.find(({ path }) => path === item.path) ?? {};
-    if (versions || deleted || search || compare) await list(item.path);
+    if (versions || deleted || match || compare) await list(item.path);
     else
       print(
         format === 'json'
@@ -72,9 +70,12 @@ export async function listFiles(client: ApiClient, text: string, flags: Flags): 
   }
 }
 
-const verb = (command: Command, description: string): Command =>
-  command
-    .description(description)
+export function fileCommands(volume: Command): void {
+  const inAll = ['backup', 'at', 'search', 'match', 'compare'];
+  const files = volume
+    .command('files <task:path>')
+    .usage('[options] <VOLUME | TASK>[:PATH]')
+    .description('list a folder of a volume, a task or a backup; for a task without :PATH, its volumes')
     .option('--backup <id>', 'a backup, a branch, or TARGET@TIME for an off-site snapshot')
     .addOption(
       new Option(
@@ -82,21 +83,14 @@ const verb = (command: Command, description: string): Command =>
         'the last backup at or before an age (1d) or a time, which is local unless it has a zone',
       ).conflicts('backup'),
     )
-    .option('--offsite', 'use an off-site snapshot; a search for versions then includes all of them');
-
-export function fileCommands(volume: Command): void {
-  const inAll = ['backup', 'at', 'search', 'match', 'compare'];
-  const files = verb(
-    volume.command('files <task:path>').usage('[options] <VOLUME | TASK>[:PATH]'),
-    'list a folder of a volume, a task or a backup; for a task without :PATH, its volumes',
-  )
-    .option('--search <text>', 'names that contain this, at any depth')
+    .option('--offsite', 'use an off-site snapshot; a search for versions then includes all of them')
     .addOption(
-      new Option('--match <pattern>', 'like --search, but ignores accents and knows * and ?').conflicts([
-        'search',
-        'compare',
-      ]),
+      new Option(
+        '--match <pattern>',
+        'names that contain this or fit it with * and ?, at any depth; ignores case and accents',
+      ).conflicts(['search', 'compare']),
     )
+    .option('--search <text>', 'the same as --match')
     .addOption(new Option('--compare <id>', 'what has changed since that backup, at any depth').conflicts('search'))
     .addOption(new Option('--deleted', 'what only earlier backups have, at any depth').conflicts(inAll))
     .addOption(new Option('--versions', "the path's versions in all backups").conflicts([...inAll, 'deleted']))
@@ -110,17 +104,4 @@ export function fileCommands(volume: Command): void {
       ),
     );
   clientAction(files, listFiles);
-  const restore = verb(
-    volume.command('restore <task:path>', { hidden: true }),
-    'put one file or folder back; by default the last version of a deleted one',
-  )
-    .option('--delete', "also delete a folder's entries that the backup lacks")
-    .option('--part-of-database', PART_OF_DATABASE)
-    .option('--dry-run', 'only show what would change')
-    .option('-y, --yes', 'do not ask')
-    .addHelpText(
-      'after',
-      examples('task-org volume restore photos:/data/cat.jpg', 'task-org volume restore wiki:/data/pages --at 1d'),
-    );
-  clientAction(restore, restoreWithRestart);
 }

@@ -47,8 +47,10 @@ export const DifferencesQuery = Closed({ path: Path, from: OrNewest, to: OrNewes
 export const EntriesQuery = Closed({
   path: Type.Optional(Path),
   backup: OrNewest,
-  search: Type.Optional(Text('list the entries at any depth whose names contain this, in either case')),
-  match: Match('replaces search: also ignores accents, and finds the whole names that fit a pattern with * or ?'),
+  search: Type.Optional(Text('the same as match')),
+  match: Match(
+    'list the entries at any depth whose names contain this or fit it with * and ?; ignores case and accents',
+  ),
   ...SORTING,
   ...PAGING,
 });

@@ -7,7 +7,7 @@ import { asBackup } from '#core/state/undo-points.ts';
 import { checkFailure, LiveCheckSchema, mayBeDamaged } from '#model/backup-checks.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Str } from '#model/record-schemas.ts';
 import { CAUSES_VERSION } from '#model/cause.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { damageOf, isHeldFor, mismatchText } from '#model/released/causes.ts';
 
 /** Records a comparison with the live volume. If the volume may be the damaged side, the compared backup is held. */
@@ -24,7 +24,7 @@ export const recordLiveCheck = defineCommand({
     const backup = known.backups.find(({ root }) => root === check.root) ?? known.backups.at(-1);
     const isHeld = backup !== undefined && mayBeDamaged(check) && !isKnown;
     const damage = damageOf(check);
-    const hold = { reason: mismatchText(damage), ...(clusterSupports(change.state, CAUSES_VERSION) && { damage }) };
+    const hold = { reason: mismatchText(damage), ...(logHasReached(change.state, CAUSES_VERSION) && { damage }) };
     const held = isHeld ? withHold(known, backup.root, { cause: 'mismatch', ...hold }) : known;
     putDataSet(change, { ...held, compared: check });
     if (failure !== '') addEvent(change, 'backup.mismatch', set, `${set}: backup and volume differ: ${failure}`);
@@ -32,7 +32,6 @@ export const recordLiveCheck = defineCommand({
   },
 });
 
-export const HOLD_VERSION = 12;
 /** First records version that has `isEmptied`: most of the folder was deleted, and not with its project. */
 export const EMPTIED_VERSION = 15;
 

@@ -11,9 +11,6 @@ import { taskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { BackupSchema, Closed, DataSetIdSchema } from '#model/record-schemas.ts';
 
-export const IMPORT_VERSION = 9;
-/** The records version from which an import can name Docker's volumes as its source. */
-export const VOLUME_IMPORT_VERSION = 11;
 /** As many as fit in one command. */
 export const MAX_IMPORTED_SETS = 64;
 

@@ -7,7 +7,7 @@ import { addEvent, putDataSet } from '#core/state/change.ts';
 import { defineCommand } from '#core/state/descriptors.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { DataSetRecord } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, DataLossSchema, DataSetIdSchema } from '#model/record-schemas.ts';
 import { LOSSES_VERSION, type Streamed, StreamedSchema, type Watch } from '#model/rewrites.ts';
@@ -62,7 +62,7 @@ export const recordStreamed = defineCommand({
       before,
       step,
       heldOffsite !== undefined,
-      clusterSupports(change.state, LOSSES_VERSION),
+      logHasReached(change.state, LOSSES_VERSION),
     );
     putDataSet(change, { ...known, watch, streamed: snapshot, ...(hold && { heldOffsite: hold }) });
     if (hold)

@@ -24,14 +24,12 @@ import { recordRestore } from '#core/backup/record-restore.ts';
 import { recordSaved } from '#core/backup/record-saved.ts';
 
 export {
-  IMPORT_VERSION,
   importCommand,
   importRefusal,
   MAX_IMPORTED_SETS,
   type StagedBackup,
-  VOLUME_IMPORT_VERSION,
 } from './core-import.ts';
-export { EMPTIED_VERSION, HOLD_VERSION, holdBackup } from './core-checks.ts';
+export { EMPTIED_VERSION, holdBackup } from './core-checks.ts';
 export { copyBackupToTrash } from './core-trash.ts';
 export { BackupChoices, choiceRefusal, chooseBackups } from './core-stack.ts';
 

@@ -47,7 +47,6 @@ export { expectMountedVolumes } from './routes/restore-slot.ts';
 export { backUpSlot, pinBackup } from './routes/backup-now.ts';
 export { refreshNewest } from './routes/files.ts';
 export { importIntoSlot } from './routes/import-slot.ts';
-export { captureArchive } from './routes/uploads.ts';
 export {
   graftOntoNewest,
   newestIn,

@@ -25,18 +25,15 @@ export const DiskUsage = Type.Object({
   sizeBytes: Bytes('of the file system of the data directory'),
   freeBytes: Bytes('for ordinary users'),
   backupRoomBytes: Bytes('what backups may still take under data.quota and data.keepFree'),
-  // A machine of release 0.7.0 leaves out the optional fields.
-  keepFreeBytes: Type.Optional(Bytes('what backups leave free')),
-  promisedBytes: Type.Optional(Bytes('freed for a write that has not used it yet; standbys stay out of it')),
-  reclaimableBytes: Type.Optional(Bytes('what standbys and the trash free when they give way; estimated')),
-  plannedBackupRoomBytes: Type.Optional(Bytes('backupRoomBytes once they have given way')),
-  givesWay: Type.Optional(
-    Type.Array(Type.Object({ kind: Type.String({ maxLength: 32 }), bytes: Bytes('at most') }), {
-      maxItems: 32,
-      description: 'what is deleted from this disk when space is needed, first to last; thinned backups are not listed',
-    }),
-  ),
-  trashBytes: Type.Optional(Bytes('backups and copies of replicated volumes in the trash; estimated')),
+  keepFreeBytes: Bytes('what backups leave free'),
+  promisedBytes: Bytes('freed for a write that has not used it yet; standbys stay out of it'),
+  reclaimableBytes: Bytes('what standbys and the trash free when they give way; estimated'),
+  plannedBackupRoomBytes: Bytes('backupRoomBytes once they have given way'),
+  givesWay: Type.Array(Type.Object({ kind: Type.String({ maxLength: 32 }), bytes: Bytes('at most') }), {
+    maxItems: 32,
+    description: 'what is deleted from this disk when space is needed, first to last; thinned backups are not listed',
+  }),
+  trashBytes: Bytes('backups and copies of replicated volumes in the trash; estimated'),
   ...DATA_FIELDS,
   imageBytes: BytesOrNull("the engine's images, which may be on another disk; null if it does not tell"),
   logBytes: Bytes("the output of replicas and jobs, and the peer's log"),
@@ -55,7 +52,7 @@ export const MachineUsage = Type.Object({
   id: Type.String(),
   name: Type.String(),
   usage: Type.Union([DiskUsage, Type.Null()], {
-    description: 'null if the machine does not answer, or runs an earlier release',
+    description: 'null if the machine does not answer',
   }),
 });
 export type MachineUsage = Static<typeof MachineUsage>;

@@ -108,7 +108,7 @@ export function createDiskSpaceService(ctx: FeatureContext, sources: UsageSource
     views: {
       plannedRoom: async (node) => {
         const { usage } = await usageOf(node);
-        return usage ? { ...usage, backupRoomBytes: usage.plannedBackupRoomBytes ?? usage.backupRoomBytes } : undefined;
+        return usage ? { ...usage, backupRoomBytes: usage.plannedBackupRoomBytes } : undefined;
       },
     },
     onRequest: (method) => (method === METHOD_USAGE ? ownUsage().then(encodeCbor) : undefined),

@@ -24,7 +24,7 @@ const DISK_COLUMNS: Record<string, (usage: DiskUsage) => string> = {
   Size: ({ sizeBytes }) => formatBytes(sizeBytes),
   Free: ({ freeBytes }) => formatBytes(freeBytes),
   ...DATA_COLUMNS,
-  Trash: ({ trashBytes = 0 }) => estimate(trashBytes),
+  Trash: ({ trashBytes }) => estimate(trashBytes),
   Images: ({ imageBytes }) => (imageBytes === null ? UNKNOWN : formatBytes(imageBytes)),
   Logs: (usage) => counted(usage.logBytes, usage),
   Other: (usage) => counted(usage.otherBytes, usage),
@@ -48,10 +48,9 @@ const KINDS: Record<Kind, string> = {
   trash: 'the trash',
 };
 
-/** A machine of release 0.7.0 has no such line. */
 function ledgerNote({ name, usage }: MachineUsage): string[] {
-  if (usage?.keepFreeBytes === undefined) return [];
-  const { backupRoomBytes, keepFreeBytes, promisedBytes = 0, givesWay = [] } = usage;
+  if (usage === null) return [];
+  const { backupRoomBytes, keepFreeBytes, promisedBytes, givesWay } = usage;
   const room = `${name} has room for ${formatBytes(backupRoomBytes)} of backups, and keeps ${formatBytes(keepFreeBytes)} free.`;
   const promised = promisedBytes > 0 ? ` It has promised ${formatBytes(promisedBytes)} to a write.` : '';
   const order = givesWay.map(({ kind, bytes }) => `${KINDS[kind as Kind] ?? 'other data'} (${estimate(bytes)})`);
@@ -61,7 +60,7 @@ function ledgerNote({ name, usage }: MachineUsage): string[] {
 /** The lines below the table. */
 export function usageNotes(machines: readonly MachineUsage[]): string[] {
   const notes = machines.flatMap(({ name, usage }) => {
-    if (usage === null) return `${name} does not answer, or runs an earlier release.`;
+    if (usage === null) return `${name} does not answer.`;
     if (usage.freeing === null) return [];
     const { bytes, inMs } = usage.freeing;
     const when = inMs <= 60_000 ? 'within a minute' : `in about ${Math.ceil(inMs / 60_000)} minutes`;

@@ -1,6 +1,6 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { inParallel } from '#driver/in-parallel.ts';
-import { ignoreNotFound, toTaskOrgError } from '#model/errors.ts';
+import { toTaskOrgError } from '#model/errors.ts';
 import { isHostPathSet } from '#model/host-path-backups.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { ExportView, Scope, StackBackups } from './view.ts';
@@ -42,8 +42,7 @@ export async function backUpNow(
   async function backUp({ id, set, slot, runs, isStopped }: (typeof slots)[number], attempt: number): Promise<void> {
     try {
       if (runs) await client.json('POST', `/v1/tasks/${id}/backup?slot=${slot}`, undefined, signal);
-      // An earlier release has no such route.
-      else if (isStopped) await client.json('POST', `/v1/export/save/${set}`, undefined, signal).catch(ignoreNotFound);
+      else if (isStopped) await client.json('POST', `/v1/export/save/${set}`, undefined, signal);
     } catch (error) {
       // The task may have stopped or started since it was listed, as the task of a scheduled job does.
       const view = await client.get<ExportView>(exportPath({ task: id }), signal).catch(() => undefined);
@@ -56,7 +55,7 @@ export async function backUpNow(
   const instants: StackBackups['items'] = [];
   for (const [stack, members] of Map.groupBy(slots, (slot) => slot.stack)) {
     if (stack === undefined || members.length < 2) continue;
-    // An earlier release has no such route. After any failure, each data set is backed up on its own.
+    // After any failure, each data set is backed up on its own.
     const taken = await client
       .json<StackBackups>('POST', `/v1/export/instant/${stack}`, undefined, signal)
       .catch(() => {});

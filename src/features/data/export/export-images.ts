@@ -31,15 +31,9 @@ export async function exportImages(
     // Prefer the pinned version, which wrote the data, to whatever the tag refers to now.
     const [pinned, ...rest] = row?.pinned?.filter((one) => users.some((task) => one.tasks.includes(task.name))) ?? [];
     for (const other of rest.filter(({ platform }) => platform === pinned?.platform)) {
-      const own = users.filter((task) => other.tasks.includes(task.name));
-      if (own.every(({ pins }) => pins)) {
-        rows.set(other.reference, other);
-        wanted.add(other.reference);
-        for (const task of own) result.references.set(task.name, other.reference);
-      } else
-        problems.push(
-          `image ${name}: ${other.tasks.join(', ')} would be restored with another version, until every machine is upgraded`,
-        );
+      rows.set(other.reference, other);
+      wanted.add(other.reference);
+      for (const task of users) if (other.tasks.includes(task.name)) result.references.set(task.name, other.reference);
     }
     const { id = '', nodes = [] } = pinned ?? row ?? {};
     const known = last?.images.find((image) => image.name === name);

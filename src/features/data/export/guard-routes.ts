@@ -4,22 +4,9 @@ import { Str } from '#model/record-schemas.ts';
 import { ISOLATION_VERSION, isolationId } from '#model/task-isolation.ts';
 import { Ipv4 } from '#model/task-spec.ts';
 import { hasEnded } from '#model/records.ts';
-import {
-  type ApiContext,
-  commitAndApply,
-  expectOk,
-  expectVersion,
-  metaOf,
-  proposeOrThrow,
-} from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf, proposeOrThrow } from '#services/api/context.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
-import {
-  changeWithheld,
-  isWithheld,
-  WITHHELD_VERSION,
-  withheld,
-  WithheldChange,
-} from '#features/network/service-network/core.ts';
+import { changeWithheld, isWithheld, withheld, WithheldChange } from '#features/network/service-network/core.ts';
 import { whoAnswers } from '#features/network/service-network/service.ts';
 import { claimsOf, MAX_PROBED, Members } from './manifest.ts';
 
@@ -62,7 +49,6 @@ export function guardRoutes(app: Routes, ctx: ApiContext): void {
       body: WithheldChange,
     }),
     async ({ body }) => {
-      expectVersion(ctx, WITHHELD_VERSION, 'a restore beside the original cluster, without --take-over,');
       await commitAndApply(ctx, 'restore', changeWithheld.create(metaOf(ctx), body));
       // Their containers were created without ports and privileges.
       for (const { id: taskId, spec, desired } of [...ctx.driver.peer.state().tasks.values()].filter(

@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto';
 import type { ApiClient } from '#client/api-client.ts';
 import { type ChunkId, chunkId } from '#model/backups.ts';
-import { ignoreNotFound, NO_MASTER_CODES, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { NO_MASTER_CODES, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import type { VolumeView } from '#services/api/schemas-data.ts';
 import type { TaskView } from '#services/api/schemas.ts';
@@ -283,10 +283,9 @@ async function recreateTask({ client, manifest, transfer }: Work, task: Exported
   if (isStarted(before)) return true;
   await client.json('POST', `${path}/stop`);
   if (!isComplete(before)) await client.json('PUT', path, document);
-  // A peer of an earlier release has no such route, and takes the tag's image.
   const pinning =
     task.pins && client.json<{ warnings?: string[] }>('PUT', `/v1/import/image-pins/${id}`, { pins: task.pins });
-  printWarnings((await pinning?.catch(ignoreNotFound))?.warnings ?? []);
+  printWarnings((await pinning)?.warnings ?? []);
   const { data, seeds } = missingOf(task, before);
   for (const { slot, root } of data) await transfer.commit(`${path}/snapshot?slot=${slot}`, root);
   for (const seed of seeds) await transfer.sendFiles(`/v1/import/seeds/${seed.name}`, seed.root);

@@ -1,5 +1,5 @@
 import type { ApiClient } from '#client/api-client.ts';
-import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import { canBeIsolated, isolationId } from '#model/task-isolation.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -35,13 +35,9 @@ export async function planGuard(
   const addresses = [...new Set(specs.flatMap(({ address }) => address ?? []))];
   const body = { clusterId, members, addresses: addresses.slice(0, MAX_PROBED) };
   const [probed, ...named] = await Promise.all([
-    client.json<Probed>('POST', '/v1/import/probe', body).catch(ignoreNotFound),
+    client.json<Probed>('POST', '/v1/import/probe', body),
     ...features.map((feature) => feature.whoAnswers?.() ?? []),
   ]);
-  if (probed === undefined && mode === 'rehearse')
-    throw new TaskOrgError('wrong_version', '--rehearse needs peers of release 0.5.0', { hint: 'upgrade them first' });
-  if (probed === undefined)
-    return { isOn: false, warnings: ['this peer is too old to check for the original cluster'] };
   const answers = probed.isOwn ? [] : [...probed.answers, ...named.flat()];
   const isolated = tasks.map(({ name, document }) => isolationId({ ...document, name }));
   const claims = [...new Set([...specs.flatMap(claimsOf), ...isolated])];

@@ -1,7 +1,7 @@
 import type { ApiClient } from '#client/api-client.ts';
 import { inParallel } from '#driver/in-parallel.ts';
 import type { ChunkId } from '#model/backups.ts';
-import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import type { StoredBytes } from '#ports/chunk-store.ts';
 import type { ProgressReporter } from '#terminal/progress.ts';
@@ -17,7 +17,7 @@ import type { Source } from './source.ts';
 
 // Moves the bulk data of a restore. `prepare` reads and checks all of it before the cluster is changed. Volumes go straight
 // into the peer's chunk store, where no record names them yet. Sending an image or project files changes the cluster, so those
-// wait on the client's disk, as do volumes for a peer of an earlier release.
+// wait on the client's disk.
 
 /** Left free on the client's disk, besides what a peer on the same disk needs. */
 const RESERVE_BYTES = 1024 ** 3;
@@ -25,8 +25,8 @@ const RESERVE_BYTES = 1024 ** 3;
 export interface Transfer {
   /** Throws refused for damage, or disk_full. Changes no record. */
   prepare(contents: readonly Content[]): Promise<void>;
-  /** The root under which the peer holds a prepared data set. Undefined with a peer of an earlier release. */
-  stagedRoot(root: ChunkId): string | undefined;
+  /** The root under which the peer holds a prepared data set. */
+  stagedRoot(root: ChunkId): Promise<string>;
   /** Makes a data set of the export the newest backup of the slot or the data set at `path`. */
   commit(path: string, root: ChunkId): Promise<void>;
   sendFiles<T>(path: string, root: ChunkId): Promise<T>;
@@ -34,6 +34,8 @@ export interface Transfer {
   /** Deletes what was kept on the client's disk. */
   removeDownloads(): Promise<void>;
 }
+
+const goesToPeer = ({ kind }: Content): boolean => kind === 'data';
 
 export function createTransfer(
   client: ApiClient,
@@ -48,7 +50,6 @@ export function createTransfer(
   const staged = new Map<ChunkId, string>();
   /** The chunks of each list, without those that the peer had when the restore began. */
   const needed = new Map<ChunkId, readonly ChunkId[]>();
-  let space: ImportSpace | undefined;
   let movedBytes = 0;
 
   function moved(bytes: number): void {
@@ -63,17 +64,19 @@ export function createTransfer(
   const sendFiles = async <T>(path: string, root: ChunkId): Promise<T> =>
     await sendChunks<T>(client, path, { dataKeys, root }, read(root), moved);
 
-  async function stage(root: ChunkId, chunks: AsyncIterable<StoredBytes>): Promise<void> {
+  async function stage(root: ChunkId, chunks: AsyncIterable<StoredBytes>): Promise<string> {
     const answer = await sendChunks<Staged>(client, '/v1/import/snapshots', { dataKeys, root }, chunks, moved);
     staged.set(root, answer.root);
+    return answer.root;
   }
-  const goesToPeer = ({ kind }: Content): boolean => kind === 'data' && space !== undefined;
+  const stagedRoot = async (root: ChunkId): Promise<string> =>
+    staged.get(root) ?? (await stage(root, reader.list(root)));
   async function unsent(content: Content): Promise<readonly ChunkId[]> {
     const ids = needed.get(content.list) ?? (await idsOf(source, content));
     return goesToPeer(content) ? await missingOnPeer(client, ids) : ids;
   }
 
-  async function checkSpace(contents: readonly Content[]): Promise<void> {
+  async function checkSpace(contents: readonly Content[], space: ImportSpace): Promise<void> {
     const stored = new Set<ChunkId>();
     let keptBytes = 0;
     let largestBytes = 0;
@@ -87,7 +90,7 @@ export function createTransfer(
     }
     const storedBytes = reader.storedBytes(stored);
     // An image or a set of files passes through a temporary store.
-    if (space && (storedBytes > space.availableBytes || largestBytes > space.freeBytes))
+    if (storedBytes > space.availableBytes || largestBytes > space.freeBytes)
       throw peerIsFull(
         storedBytes > space.availableBytes ? [storedBytes, space.availableBytes] : [largestBytes, space.freeBytes],
       );
@@ -99,14 +102,14 @@ export function createTransfer(
     prepare: async (contents) => {
       await checkPresent(source, contents, progress.step);
       const inDoubt = new Map<ChunkId, Set<ChunkId>>();
-      space = await client.get<ImportSpace>('/v1/import/space').catch(ignoreNotFound);
+      const space = await client.get<ImportSpace>('/v1/import/space');
       const distinct = [...new Map(contents.map((content) => [content.list, content])).values()];
       await inParallel(
         distinct,
         REQUESTS_AT_ONCE,
         async (content) => void needed.set(content.list, await unsent(content)),
       );
-      await checkSpace(distinct);
+      await checkSpace(distinct, space);
       for (const content of distinct) {
         progress.step(`reading ${content.label}`);
         // Asks again, because data sets share chunks.
@@ -129,11 +132,9 @@ export function createTransfer(
         }
       }
     },
-    stagedRoot: (root) => staged.get(root),
+    stagedRoot,
     commit: async (path, root) => {
-      if (space === undefined) return await sendFiles(path, root);
-      if (!staged.has(root)) await stage(root, reader.list(root));
-      await client.json('POST', path, { root: staged.get(root) });
+      await client.json('POST', path, { root: await stagedRoot(root) });
     },
     sendFiles,
     sendImage: async (head, list) => await sendChunks(client, '/v1/images', head, read(list), moved),

@@ -18,7 +18,7 @@ import {
   partsOfDataSet,
 } from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { ImagePins } from '#model/image-pin.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -96,7 +96,7 @@ export const ExportView = Type.Object({
       desired: Type.String({ description: 'running | stopped' }),
       pins: Type.Optional(ImagePins),
       hasImageVolumes: Type.Optional(Type.Boolean()),
-      unprotectedPaths: Type.Optional(Type.Array(Type.String(), { description: 'volumes that no backup covers' })),
+      unprotectedPaths: Type.Array(Type.String(), { description: 'volumes that no backup covers' }),
       unsavedHostPaths: Type.Optional(Type.Array(Type.String(), { description: 'with data, and without backups' })),
       seeds: Seeds('uploaded project files that it mounts'),
       data: Type.Array(SlotData, { description: 'of each slot; empty without backup' }),
@@ -168,10 +168,8 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
     .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })))
     .filter((record) => !isOfTestStack(record))
     .concat(
-      // An earlier release could not restore the export.
-      state.catalog.hooks.flatMap(
-        (hook) => (clusterSupports(state, hook.since) && hook.exportedRecords?.(state)) || [],
-      ),
+      // A release that lacks the hook could not restore the export.
+      state.catalog.hooks.flatMap((hook) => (logHasReached(state, hook.since) && hook.exportedRecords?.(state)) || []),
     );
   const seeds = [...new Set([...storedShippedSeeds(state), ...needs.seeds])]
     .map((name) => viewSeed(ctx, name))
@@ -294,7 +292,7 @@ function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number
       holdsSharedVolumes(spec) || (isExitedService(task) && !hasDependents(ctx.driver.peer.state(), spec))
         ? 'stopped'
         : task.desired,
-    ...(spec.imagePins && clusterSupports(ctx.driver.peer.state(), 11) && { pins: spec.imagePins }),
+    ...(spec.imagePins && { pins: spec.imagePins }),
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
     unprotectedPaths: [...dataLocation(ctx.driver.peer.state(), task).leftBehind],
     unsavedHostPaths,

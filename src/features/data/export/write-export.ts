@@ -7,7 +7,6 @@ import { wallMs } from '#model/ids.ts';
 import { normalizeImage } from '#model/image-reference.ts';
 import { writtenShares } from '#model/shares.ts';
 import { shortLines } from '#model/short-list.ts';
-import { ownDataVolumes } from '#model/task-mounts.ts';
 import { SEED_PATTERN, type TaskSpec } from '#model/task-spec.ts';
 import { backUpNow, exportPath, withInstants } from './back-up-first.ts';
 import { type ChunkCopier, openCopier } from './copy-chunks.ts';
@@ -217,14 +216,11 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
 }
 
 /** The data of a task that no backup covers. */
-function unprotectedOf({ name, document, hasImageVolumes, unprotectedPaths, unsavedHostPaths }: TaskView): Gap[] {
-  const spec = document as Pick<TaskSpec, 'volumes' | 'group' | 'binds' | 'shares'> & { readonly backup: unknown };
-  // A peer of an earlier release does not list the paths.
-  const isOff = unprotectedPaths
-    ? unprotectedPaths.length > 0
-    : (spec.backup ?? 'off') === 'off' && (ownDataVolumes(spec).length > 0 || hasImageVolumes);
+function unprotectedOf({ name, document, unprotectedPaths, unsavedHostPaths }: TaskView): Gap[] {
+  const spec = document as Pick<TaskSpec, 'volumes' | 'group' | 'binds' | 'shares'>;
   const reasons = [
-    ...(isOff ? ['backup: off'] : []),
+    ...(unprotectedPaths.length > 0 ? ['backup: off'] : []),
+    // A peer of 0.8.0 backs up no host path, and lists none.
     ...(unsavedHostPaths ?? writtenHostPaths(spec)).map((path) => `host path ${path}`),
     ...writtenShares(spec).map((name) => `share ${name}`),
   ];

@@ -1,14 +1,13 @@
 import type { Command } from 'commander';
 import { SEE_RESTORE } from '#terminal/help.ts';
-import type { FeatureRestores } from '#features/restore-hooks.ts';
 import { addCommand } from './cli/add.ts';
 import { inspectCommand, lsCommand } from './cli/ls.ts';
 import { keyCommand, rmCommand, updateCommand } from './cli/manage.ts';
-import { cpCommand, restoreCommand } from './cli/restore.ts';
+import { cpCommand } from './cli/cp.ts';
 import { forgetCommand, nowCommand, pruneCommand } from './cli/runs.ts';
 import { snapshotsCommand } from './cli/snapshots.ts';
 
-export function offsiteCommands(program: Command, loadRestores: () => Promise<FeatureRestores>): Command {
+export function offsiteCommands(program: Command): Command {
   const offsite = program.command('offsite').description('manage off-site backups').addHelpText('after', SEE_RESTORE);
   addCommand(offsite);
   lsCommand(offsite);
@@ -18,14 +17,13 @@ export function offsiteCommands(program: Command, loadRestores: () => Promise<Fe
   keyCommand(offsite);
   nowCommand(offsite);
   snapshotsCommand(offsite);
-  restoreCommand(offsite, loadRestores);
   cpCommand(offsite);
   pruneCommand(offsite);
   forgetCommand(offsite);
   return offsite;
 }
 
-export { withSource } from './cli/restore.ts';
+export { withSource } from './cli/source.ts';
 export { run as runOnTarget } from './cli/runs.ts';
 export { showSnapshots } from './cli/snapshots.ts';
 export { chooseTarget, listTargets } from './cli/targets.ts';

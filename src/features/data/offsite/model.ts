@@ -5,7 +5,6 @@ import { NAME_PATTERN } from '#model/task-spec.ts';
 
 // The replicated records of off-site backups. They are not exported: a restored cluster must not write to the target unasked.
 
-export const OFFSITE_VERSION = 9;
 /** A runner gives a deletion up this long after it asked whether the run is still its own. */
 export const DELETE_TIMEOUT_MS = 30_000;
 

@@ -1,15 +1,14 @@
 import { setImmediate as yieldToEvents } from 'node:timers/promises';
 import { type Static, Type } from 'typebox';
 import { documentWorker } from '#adapters/worker/documents.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { NAME_PATTERN } from '#model/task-spec.ts';
-import { type ApiContext, commitAndApply, expectVersion, metaOf } from '#services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { largeBodies } from '#services/api/json-body.ts';
 import { fields, route, type Routes } from '#services/api/openapi.ts';
 import { whileWaited } from '#services/api/streaming.ts';
 import type { MountContext } from './context.ts';
-import { BindChoice, CHOICES_VERSION, recordChoice, Seed } from './core.ts';
+import { BindChoice, recordChoice, Seed } from './core.ts';
 import { isBindVolume, seedPrefix } from './document.ts';
 import { BindPreview, bindHolders, PreviewRequest, previewDelivery } from './preview.ts';
 import { newestOf } from './stored-volumes.ts';
@@ -23,7 +22,7 @@ const params = Type.Object({ project: Name, volume: Name });
 const ChoiceRequest = fields({ ...BindChoice.properties, seed: Type.Optional(Seed) });
 export type ChoiceRequest = Static<typeof ChoiceRequest>;
 const ChoiceView = Type.Object({
-  isRecorded: Type.Boolean({ description: 'false until every machine is upgraded' }),
+  isRecorded: Type.Boolean(),
   restarted: Type.Array(Type.String()),
   isCopy: Type.Optional(Type.Boolean({ description: 'a read-only bind returned to an earlier upload' })),
 });
@@ -55,10 +54,8 @@ export function bindRoutes(app: Routes, ctx: MountContext, api: ApiContext, expe
     async ({ params, body }, reply) => {
       await expectOwn(params, body.seed);
       return await previewDelivery(ctx, api, params, body, whileWaited(reply)).catch((cause: Error) => {
-        // The client would silently ignore these codes, as if the peer were unreachable or lacked the route.
-        throw hasCode(cause, 'not_found', 'unreachable')
-          ? new TaskOrgError('refused', cause.message, { cause })
-          : cause;
+        // The client would silently ignore this code, as if its own peer were unreachable.
+        throw hasCode(cause, 'unreachable') ? new TaskOrgError('refused', cause.message, { cause }) : cause;
       });
     },
   );
@@ -83,9 +80,6 @@ async function choose(
   body: ChoiceRequest,
 ): Promise<ChoiceView> {
   const { choice, undoes } = body;
-  const isPlain = choice === 'merge' && undoes === undefined;
-  if (isPlain && !clusterSupports(ctx.peer.state(), CHOICES_VERSION)) return { isRecorded: false, restarted: [] };
-  expectVersion(api, CHOICES_VERSION, undoes ? 'restore-files' : `--${choice}`);
   const holders = bindHolders(ctx, project, volume);
   // A read-only bind has no data of its own, so it returns to the earlier upload.
   const earlier = undoes && holders[0]?.isCopy && `${holders[0].seed.slice(0, -32)}${undoes}`;

@@ -87,12 +87,12 @@ export async function prepareMounts(
   return { ...planMounts(project, services, digests), manifests };
 }
 
-/** Empty without a peer, so that a dry run still has a plan, and with a peer of an earlier release. */
+/** Empty without a peer, so that a dry run still has a plan. */
 export async function deployedTasksOf(client: ApiClient, project: string): Promise<DeployedTask[]> {
   try {
     return (await client.get<{ items: DeployedTask[] }>(`${projectRoute(project)}/tasks`)).items;
   } catch (error) {
-    if (hasCode(error, 'unreachable', 'not_found')) return [];
+    if (hasCode(error, 'unreachable')) return [];
     throw error;
   }
 }
@@ -125,7 +125,7 @@ async function uploadSeed(
   progress: OnProgress,
 ): Promise<void> {
   const content = new Map([[SEED_CONTENT, await sourceOf(path)]]);
-  // An earlier release has no such route. Whatever else is wrong with the last upload, a whole one does not need it.
+  // Whatever is wrong with the last upload, a whole one does not need it.
   const base = await client.get<{ items: string[] }>(`/v1/mounts/seeds/${seed}/base`).catch(() => undefined);
   const known = new Set(base?.items);
   const placeholderFor = (file: Packable): Packable | undefined => {
@@ -165,7 +165,7 @@ export async function previewAdopted(client: ApiClient, project: string, volume:
   return { change, changesFiles, uploadBase: () => uploadSeed(client, seed, path, manifest, () => {}) };
 }
 
-/** A peer of an earlier release merges without being told, and knows no other choice. */
+/** A limited token records no choice. A merge needs none. */
 export async function chooseForBind(
   client: ApiClient,
   project: string,
@@ -174,14 +174,14 @@ export async function chooseForBind(
 ): Promise<ChoiceView> {
   const route = `${projectRoute(project)}/binds/${encodeURIComponent(volume)}/choice`;
   return await client.json<ChoiceView>('POST', route, request).catch((error: unknown) => {
-    if (request.choice !== 'merge' || request.undoes || !hasCode(error, 'not_found', 'forbidden')) throw error;
+    if (request.choice !== 'merge' || request.undoes || !hasCode(error, 'forbidden')) throw error;
     return { isRecorded: false, restarted: [] };
   });
 }
 
 export const listDeliveries = (client: ApiClient): Promise<ConflictView[]> => client.get('/v1/mounts/conflicts');
 
-/** The last deliveries of these files. Machines of an earlier release report only conflicts. */
+/** The last deliveries of these files. A report that an earlier release recorded has only conflicts. */
 export async function deliveryReports(client: ApiClient, { holdings }: MountPlan) {
   if (holdings.every(({ seed }) => seed === undefined)) return [];
   const none = { count: 0, sizeBytes: 0, paths: [] };

@@ -7,7 +7,7 @@ import { OK, refused } from '#core/state/results.ts';
 import { stackEventSpecs } from '#core/state/stack-events.ts';
 import { withBranch } from '#core/state/undo-points.ts';
 import { type BranchRecord, dataSetOf, type DataSetRecord, newestBackup, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { taskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { BackupSchema, CLOSED, DataSetIdSchema, Str, TaskIdSchema, Whole } from '#model/record-schemas.ts';
@@ -26,12 +26,12 @@ import { releaseShipped, shippedController } from './core/shipped.ts';
 
 export { bindEdits, bindHomes, discardEditsOf, presentSeed, SETTLED_MS, withEdits } from './core/edits.ts';
 export { shippedRefusal, storedShippedSeeds } from './core/shipped.ts';
-export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './core/transfer.ts';
+export { applyTransfer, Transfer, transferRefusal } from './core/transfer.ts';
 
 /** Versions of one bind that are kept although no task or revision uses them. */
 const UNUSED_SEEDS_KEPT = 10;
 export const CONFLICTS_NAMED = 20;
-export const CHOICES_VERSION = 11;
+const CHOICES_VERSION = 11;
 
 const bindPrefix = (seed: string): string => seed.slice(0, seed.lastIndexOf('-'));
 
@@ -60,7 +60,7 @@ export const storeSnapshot = defineCommand({
     if (state.taskNames.has(taskName)) return refused('refused', `task ${taskName} exists; remove it first`);
     const isSeed = new RegExp(SEED_PATTERN).test(taskName);
     // A seed that is uploaded again has the same content. It becomes the newest, with the present times of its files.
-    const isRenewed = isSeed && clusterSupports(state, CHOICES_VERSION);
+    const isRenewed = isSeed && logHasReached(state, CHOICES_VERSION);
     if (former?.root === backup.root && !isRenewed) return OK;
     if ((former?.root ?? null) !== backup.parent && !isRenewed)
       return refused('stale', `${set} changed meanwhile; try again`);
@@ -111,7 +111,7 @@ function pruneSeeds(change: Change, prefix: string, keep: number): void {
   // The largest version may be the last copy of a library that a client of an earlier release replaced by an empty directory.
   const size = (set: DataSetRecord): number => newestBackup(set)?.sizeBytes ?? 0;
   const [largest] =
-    keep > 0 && clusterSupports(change.state, CHOICES_VERSION) ? sets.toSorted((a, b) => size(b) - size(a)) : [];
+    keep > 0 && logHasReached(change.state, CHOICES_VERSION) ? sets.toSorted((a, b) => size(b) - size(a)) : [];
   for (const set of sets.filter(({ id }) => !used.has(id)).slice(keep)) if (set !== largest) deleteDataSet(change, set);
   pruneEdits(change);
 }

@@ -22,8 +22,8 @@ const Paths = Type.Array(RelativePath);
 const VolumeState = Type.Object({
   seed: Type.String(),
   delivered: Entries,
-  /** Releases up to 0.4.0 require this field. */
-  conflicts: Type.Array(Type.Unknown()),
+  /** Unused, but 0.8.0 cannot read a state without it. */
+  conflicts: Type.Optional(Type.Array(Type.Unknown())),
   last: Type.Optional(Delivery),
   /** At this time, in ms, the mount held only the project's files. A later write gives a file a later ctime. */
   unwrittenAt: Type.Optional(Type.Number()),

@@ -82,7 +82,7 @@ function usesOf({ containers, volumes }: EngineProject, { tasks, holdings }: Pro
 }
 
 /**
- * Finds where volumes are stored. An older peer or a limited token reveals only which named volumes have data. If the peer
+ * Finds where volumes are stored. A limited token reveals only which named volumes have data. If the peer
  * is unreachable, every volume counts as empty.
  */
 export async function locate(client: ApiClient, volumes: readonly Target[], project?: string): Promise<Place[]> {
@@ -98,7 +98,7 @@ export async function locate(client: ApiClient, volumes: readonly Target[], proj
   return volumes.map(({ volume }) => ({ hasData: known?.items.includes(volume) === true }));
 }
 
-/** Ignores a lookup that fails because the peer is unreachable, runs an earlier release, or refuses a limited token. */
+/** Ignores a lookup that fails because the peer is unreachable, or refuses a limited token. */
 export function ignoreUnavailable(error: unknown): undefined {
-  if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
+  if (!hasCode(error, 'unreachable', 'forbidden')) throw error;
 }

@@ -6,7 +6,6 @@ import type { TaskSpec } from '#model/task-spec.ts';
 
 // Shipped files: the `files` of a handler or of an architecture's task, stored as one seed that is named after its content.
 
-export const SHIPPED_VERSION = 9;
 export const SHIPPED_LIMITS = { paths: 16, entries: 20_000, bytes: 1024 ** 3 } as const;
 /** In the place of a Compose project's hash. */
 export const SHIPPED_PREFIX = 'files-000000000000-';

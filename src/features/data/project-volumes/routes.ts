@@ -1,7 +1,6 @@
 import { chmod, mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
@@ -15,7 +14,7 @@ import { readTar, type TarEntry } from '#services/archive/tar-reader.ts';
 import { commit } from '#services/commit.ts';
 import { bindRoutes } from './bind-routes.ts';
 import type { MountContext } from './context.ts';
-import { CHOICES_VERSION, Conflicts, conflictRecords, newestSeed, removeSeeds, Seed } from './core.ts';
+import { Conflicts, conflictRecords, newestSeed, removeSeeds, Seed } from './core.ts';
 import { seedPrefix } from './document.ts';
 import { DeployedTask, deployedTasks } from './grouping.ts';
 import { MAX_ENTRIES } from './manifest.ts';
@@ -43,7 +42,7 @@ const body = bytesOf(TAR_TYPE, 'a tar archive of one file or directory');
 function needsUpload(ctx: MountContext, project: string, seed: string): boolean {
   const state = ctx.peer.state();
   if (newestOf(ctx, seed) === undefined) return true;
-  if (!clusterSupports(state, CHOICES_VERSION) || !seed.startsWith(seedPrefix(project))) return false;
+  if (!seed.startsWith(seedPrefix(project))) return false;
   const isMounted = [...state.tasks.values()].some(({ spec }) => spec.volumes.some((one) => one.seed === seed));
   return !isMounted && newestSeed(state, seed) !== seed;
 }
@@ -160,7 +159,6 @@ export function uploadRoutes(app: Routes, ctx: MountContext): void {
       return { items: [...files.values()].flatMap(({ content, sizeBytes }) => (sizeBytes ? content : [])) };
     },
   );
-  // Changes have a route of their own, because an earlier release would store their placeholders as zeros.
   for (const [suffix, summary] of [
     ['', 'Upload the files of a relative bind'],
     ['/changes', 'Upload the files of a relative bind, with placeholders for known contents'],

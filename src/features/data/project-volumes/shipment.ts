@@ -6,9 +6,8 @@ import type { ApiClient } from '#client/api-client.ts';
 import { hasCode, TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
 import { SEED_CONTENT } from '#model/task-mounts.ts';
-import type { ClusterView } from '#services/api/schemas.ts';
 import { type Packable, packFiles, readFiles } from '#services/archive/pack.ts';
-import { type FilesOwner, SHIPPED_LIMITS as LIMITS, SHIPPED_NAME, SHIPPED_PREFIX, SHIPPED_VERSION } from './model.ts';
+import { type FilesOwner, SHIPPED_LIMITS as LIMITS, SHIPPED_NAME, SHIPPED_PREFIX } from './model.ts';
 import type { Missing } from './routes.ts';
 
 /** Real paths on this machine, by their name in the work directory, sorted. */
@@ -35,10 +34,6 @@ export class Shipment {
   /** Uploads what the cluster lacks, then runs `submit`. */
   async deliver<T>(client: ApiClient, submit: () => Promise<T>): Promise<T> {
     if (this.#seeds.size === 0) return await submit();
-    if ((await client.get<ClusterView>('/v1/cluster')).version.current < SHIPPED_VERSION)
-      throw new TaskOrgError('refused', 'files cannot be shipped until every machine runs this release', {
-        hint: 'task-org cluster status shows the versions',
-      });
     await this.#upload(client);
     try {
       return await submit();

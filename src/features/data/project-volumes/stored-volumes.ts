@@ -11,7 +11,6 @@ import {
   partsOfDataSet,
   volumesAmong,
 } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -20,7 +19,7 @@ import { ownDataVolumes } from '#model/task-mounts.ts';
 import { commit } from '#services/commit.ts';
 import { requireSaved } from '#services/saved-volume.ts';
 import type { MountContext } from './context.ts';
-import { storeSnapshot, TRANSFER_VERSION } from './core.ts';
+import { storeSnapshot } from './core.ts';
 import { liveHolder } from './transfer-plan.ts';
 
 // Edits the data that is kept under a name while no task has it.
@@ -147,12 +146,12 @@ const mustBeDown = ({ volume, task }: Holding, from: string): TaskOrgError =>
     hint: 'run task-org compose down --remove-orphans (it keeps the data), then up again',
   });
 
-/** A stack's deployment moves its volumes itself, unless some machine still runs an earlier release. */
+/** A stack's deployment moves its volumes itself. */
 function isMovedByDeployment({ peer, dataOwnersOf }: MountContext, project: string): boolean {
   const state = peer.state();
-  const isStack =
-    dataOwnersOf(state, project).length > 0 || [...state.tasks.values()].some(({ spec }) => spec.stack === project);
-  return isStack && clusterSupports(state, TRANSFER_VERSION);
+  return (
+    dataOwnersOf(state, project).length > 0 || [...state.tasks.values()].some(({ spec }) => spec.stack === project)
+  );
 }
 
 /**
@@ -184,7 +183,6 @@ export async function arrangeVolumes(
     return true;
   });
   if (homeless.length === 0) return [];
-  await checkNotRetained(ctx, project, homeless, signal);
   const stored = await storedData(ctx, project, signal);
   const sourceOf = ({ volume }: Holding) => stored.find(({ parts }) => parts.includes(`volume/${volume}`));
   const moves = homeless.flatMap((holding) => {
@@ -218,24 +216,6 @@ export async function arrangeVolumes(
     await replaceParts(ctx, name, changes, signal);
   }
   return homeless.filter((holding) => sourceOf(holding) === undefined).map(({ volume }) => volume);
-}
-
-/** A task keeps the data of a volume that it no longer mounts. Another task would start that volume empty. */
-async function checkNotRetained(
-  ctx: MountContext,
-  project: string,
-  homeless: readonly Holding[],
-  signal: AbortSignal,
-): Promise<void> {
-  for (const { spec } of [...ctx.peer.state().tasks.values()]) {
-    if (spec.stack !== project) continue;
-    const foreign = homeless.filter(
-      ({ task, volume }) => task !== spec.name && !ownDataVolumes(spec).some(({ name }) => name === volume),
-    );
-    const parts = foreign.length === 0 ? [] : await partsIn(ctx, newestOf(ctx, spec.name), signal);
-    const retained = foreign.find(({ volume }) => parts.includes(`volume/${volume}`));
-    if (retained !== undefined) throw mustBeDown(retained, spec.name);
-  }
 }
 
 /**

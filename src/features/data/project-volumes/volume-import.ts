@@ -26,7 +26,7 @@ export function expectImportable(volumes: readonly FoundVolume[]): void {
     if (content === 'unreadable')
       throw refusal(`cannot be read at ${directory}`, "run this as root, on the engine's own machine");
     if (use?.hasData && use.path === undefined)
-      throw refusal("cannot replace the cluster's", 'upgrade every machine first, and use a token that is not limited');
+      throw refusal("cannot replace the cluster's", 'use a token that is not limited');
   }
 }
 
@@ -45,11 +45,11 @@ export async function expectCopyable(
   }
 }
 
-/** Until every machine is upgraded, only declared volumes of a task's first replica can be imported. */
+/** With a limited token, only declared volumes of a task's first replica can be imported. */
 export const hasImportRoute = ({ use }: FoundVolume): boolean =>
   use?.path !== undefined || (use?.slot === 0 && !isImageVolumePart(`volume/${use.volume}`));
 
-/** Uploads a volume for a task that does not exist yet. Peers of earlier releases have this route too. */
+/** Uploads a volume for a task that does not exist yet. */
 export async function uploadVolume(
   client: ApiClient,
   { task, volume }: Target,
@@ -60,7 +60,7 @@ export async function uploadVolume(
   await uploadAll(client, route, new Map([[SEED_CONTENT, directory]]), progress, true);
 }
 
-/** Copies the volumes into the cluster, over any data there. The import is atomic once every machine is upgraded. */
+/** Copies the volumes into the cluster, over any data there. The import is atomic, except with a limited token. */
 export async function importVolumes(
   client: ApiClient,
   volumes: readonly FoundVolume[],

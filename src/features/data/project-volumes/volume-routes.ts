@@ -6,7 +6,6 @@ import { ownerOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '#model/image-volumes.ts';
 import { SlotNumber } from '#model/record-schemas.ts';
@@ -19,7 +18,7 @@ import { ReplacedData } from '#services/api/schemas-data.ts';
 import { itemsOf } from '#services/api/schemas.ts';
 import { TAR_TYPE, whileWaited, withBody } from '#services/api/streaming.ts';
 import { type UnpackOptions, unpackFiles, whatIsAt } from '#services/archive/unpack.ts';
-import { importCommand, importRefusal, type StagedBackup, VOLUME_IMPORT_VERSION } from '#features/data/backup/core.ts';
+import { importCommand, importRefusal, type StagedBackup } from '#features/data/backup/core.ts';
 import type { MountContext } from './context.ts';
 import { MAX_IMPORTED_VOLUMES } from './model.ts';
 import { locateVolumes, newestOf, partsIn, replaceParts, stageParts } from './stored-volumes.ts';
@@ -36,7 +35,7 @@ const Target = fields({
 });
 export type Target = Static<typeof Target>;
 const Place = Type.Object({
-  path: Type.Optional(Type.String({ description: 'its name in an import; absent until every machine is upgraded' })),
+  path: Type.Optional(Type.String({ description: 'its name in an import' })),
   hasData: Type.Boolean(),
   importedAt: Type.Optional(
     Type.Number({ description: 'epoch ms; 0 if it started empty, absent if that is not known' }),
@@ -134,7 +133,6 @@ async function placeOf(
   const set = dataSetOf(holder, isOfMember ? 0 : slot);
   const path = isOfMember ? `volume/${MEMBER_VOLUMES}/${task}.${slot}/${volume}` : `volume/${volume}`;
   const hasData = (isOfImage ? deployed !== undefined : hasHolder()) || (await isStored(ctx, set, path, signal));
-  if (!clusterSupports(state, VOLUME_IMPORT_VERSION)) return { hasData };
   const { importedAt } = state.dataSets.get(set) ?? { importedAt: 0 };
   return { hasData, path: `${set}/${path}`, ...(importedAt !== undefined && { importedAt }) };
 }

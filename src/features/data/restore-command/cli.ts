@@ -7,11 +7,11 @@ import { addConnectionOptions } from '#terminal/connection-options.ts';
 import { verifyOption } from '#terminal/verify-option.ts';
 import { showRestorable } from './cli/choices.ts';
 import { restoreFromCluster } from './cli/from-cluster.ts';
-import { restoreFromSnapshot } from './cli/from-snapshot.ts';
+import { restoreFromSnapshot, restoreTasksFromSnapshot } from './cli/from-snapshot.ts';
 import { recallFromTrash, restoreFromTrash } from './cli/from-trash.ts';
 import { explainInterrupt } from './cli/outcome.ts';
 import { restoreOnePath } from './cli/path.ts';
-import { type Flags, readRequest } from './cli/request.ts';
+import { checkSeveralTasks, type Flags, readRequest } from './cli/request.ts';
 
 const NOTES = `
 A stack goes back with its Compose files, its images and its data. Its present
@@ -64,12 +64,26 @@ function addOptions(command: Command): void {
   addConnectionOptions(command).optionsGroup('Options:');
 }
 
+async function restoreSeveral(
+  client: ApiClient,
+  names: readonly string[],
+  flags: Flags,
+  loadRestores: () => Promise<FeatureRestores>,
+): Promise<void> {
+  checkSeveralTasks(names, flags);
+  explainInterrupt(flags);
+  await restoreTasksFromSnapshot(client, names, flags, loadRestores);
+}
+
 export function restoreCommand(program: Command, loadRestores: () => Promise<FeatureRestores>): void {
   const command = program
     .command('restore')
-    .usage('[options] [TASK:PATH | TASK | STACK]')
+    .usage('[options] [TASK:PATH | TASK... | STACK]')
     .description('take a stack, a task, a folder or a file back to an earlier state')
-    .argument('[task]', "TASK:PATH, a task, TASK.SLOT, or a stack; in a project's folder also a service");
+    .argument(
+      '[task...]',
+      "TASK:PATH, a task, TASK.SLOT, or a stack; in a project's folder also a service. From a snapshot also several tasks, all or none",
+    );
   addOptions(command);
   const lines = examples(
     'task-org restore shop --at yesterday          # a stack, also after down -v',
@@ -80,7 +94,9 @@ export function restoreCommand(program: Command, loadRestores: () => Promise<Fea
     'task-org restore shop --offsite --at now      # a stack, even a removed one',
   );
   command.addHelpText('after', `${NOTES}\n${lines}`);
-  clientAction(command, async (client: ApiClient, name: string | undefined, flags: Flags) => {
+  clientAction(command, async (client: ApiClient, names: string[], flags: Flags) => {
+    if (names.length > 1) return await restoreSeveral(client, names, flags, loadRestores);
+    const [name] = names;
     // The first argument is as it was typed, and `name` has a service's task in its place.
     const request = readRequest(name, command.args[0], flags);
     if (request.kind !== 'path') explainInterrupt(flags);

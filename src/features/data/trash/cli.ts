@@ -17,12 +17,12 @@ interface Flags {
   readonly dryRun?: boolean | undefined;
 }
 
-/** Newest first. A peer of an earlier release has no trash. */
+/** Newest first. Empty if `backup` cannot be an id. */
 export async function listTrash(client: ApiClient, backup?: string): Promise<readonly TrashView[]> {
   try {
     return (await client.get<Listing<TrashView>>(`/v1/trash${queryString({ backup })}`)).items;
   } catch (error) {
-    if (hasCode(error, 'not_found', 'invalid_input')) return [];
+    if (hasCode(error, 'invalid_input')) return [];
     throw error;
   }
 }

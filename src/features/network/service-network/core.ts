@@ -12,7 +12,7 @@ export { fixedAddressIndex } from './core/fixed-addresses.ts';
 export { parseSavedRules } from './core/iptables.ts';
 export { joinerOverlap } from './core/links.ts';
 export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';
-export { changeWithheld, isWithheld, WITHHELD_VERSION, withheld, WithheldChange } from './core/withheld.ts';
+export { changeWithheld, isWithheld, withheld, WithheldChange } from './core/withheld.ts';
 export {
   bypassesFirewall,
   type Exclusion,

@@ -60,7 +60,8 @@ it('a deployment and a conversion that turn replication on plan the same space',
 it("a machine's quota counts", async () => {
   const { ctx, plan } = await withData(60 * GIB, 100 * GIB, 100 * GIB, 100 * GIB);
   expect((await plan({ replication: 'sync' })).space[0].machines[2].holds).toEqual(['backup']);
-  Object.assign(ctx, { views: new FeatureViews([{ plannedRoom: async () => ({ backupRoomBytes: 50 * GIB }) }]) });
+  const room = { backupRoomBytes: 50 * GIB, reclaimableBytes: 0, keepFreeBytes: GIB };
+  Object.assign(ctx, { views: new FeatureViews([{ plannedRoom: async () => room }]) });
   expect((await plan({ replication: 'sync' })).space[0].machines[2]).toMatchObject({ machine: 'n3', holds: [] });
 });
 

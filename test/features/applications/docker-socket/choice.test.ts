@@ -17,8 +17,8 @@ function specOf(fields: object = {}): TaskSpec {
 }
 
 /** On a cluster of two machines, of which the first is down and the second allows `allow`. */
-function admit(spec: TaskSpec, allow: string[], before?: TaskSpec, version = 9): TaskSpec {
-  const state = { cluster: { version }, tables: new Map(), peers: new Map(['n1', 'n2'].map((id) => [id, {}])) };
+function admit(spec: TaskSpec, allow: string[], before?: TaskSpec): TaskSpec {
+  const state = { cluster: { version: 14 }, tables: new Map(), peers: new Map(['n1', 'n2'].map((id) => [id, {}])) };
   const facts = new Map([['n2', { resources: { hostAccess: { allow } } }]]);
   return withDefaultSocketView({ state: () => state, facts: () => facts } as never, spec, before);
 }
@@ -33,10 +33,9 @@ it('a bind of the socket gets the view where no machine allows the real one, and
   expect(parseTaskDocument(documentOf(spec))).toEqual({ ok: true, spec });
 });
 
-it('the spec is unchanged where the socket is allowed, was deployed, is demanded, or the cluster is older', () => {
+it('the spec is unchanged where the socket is allowed, was deployed, or is demanded', () => {
   const spec = specOf();
-  for (const admitted of [admit(spec, ['engine-socket']), admit(spec, [], spec), admit(spec, [], undefined, 8)])
-    expect(admitted).toEqual(spec);
+  for (const admitted of [admit(spec, ['engine-socket']), admit(spec, [], spec)]) expect(admitted).toEqual(spec);
   expect(spec).not.toHaveProperty('socketView');
   expect(socketWarnings(spec)).toEqual([expect.stringMatching(/one machine only.*socketView: true/)]);
   const demanded = admit(specOf({ socketView: false }), []);

@@ -10,7 +10,6 @@ import { parseChainDocument } from '#features/compute/chains/document.ts';
 import type { ChainDocument } from '#features/compute/chains/schemas.ts';
 import { readArchitecture } from '#features/compute/strategies/configure/architecture.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { RECORDS_VERSION } from '#model/wire.ts';
 
 function project() {
   const directory = mkdtempSync(join(tmpdir(), 'task-org-files-'));
@@ -22,7 +21,6 @@ function project() {
   };
   const peer = { stored: new Set<string>(), uploads: 0, afterCheck: () => {} };
   const client = {
-    get: async () => ({ version: { current: RECORDS_VERSION } }),
     stream: async (_method: string, path: string, _headers: object, body: Readable) => {
       await buffer(body);
       peer.stored.add(path.split('/').at(-1) as string);

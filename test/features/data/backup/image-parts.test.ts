@@ -23,7 +23,7 @@ beforeEach(() => {
 afterEach(() => cluster.machines.end());
 
 /** A machine with its image volume in `dir`, and the path of a file in that volume. */
-async function machine(name: string, { version = 8, imageHasVolume = true, dir = 'image' } = {}) {
+async function machine(name: string, { imageHasVolume = true, isRecorded = true, dir = 'image' } = {}) {
   const plain = await cluster.ctx(cluster.machines.add(name));
   const path = join(cluster.machines.dir, name, dir);
   mkdirSync(path, { recursive: true });
@@ -34,15 +34,18 @@ async function machine(name: string, { version = 8, imageHasVolume = true, dir =
   };
   const state = () => {
     const { latest, task } = cluster.records;
-    const tasks = new Map([[task.id, version < 8 ? task : { ...task, imageVolumes: [VOLUME] }]]);
-    return { ...latest, tasks, cluster: { ...latest.cluster, version } };
+    const tasks = new Map([[task.id, isRecorded ? { ...task, imageVolumes: [VOLUME] } : task]]);
+    return { ...latest, tasks };
   };
   const ctx = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
   return { ctx, file: join(path, 'rows') };
 }
 
-async function backUp(rows: string, version = 8): Promise<readonly string[]> {
-  const { ctx, file } = await machine('source', { version });
+/** The task is as it was before image volumes were backed up. */
+const WITHOUT_VOLUME = { imageHasVolume: false, isRecorded: false };
+
+async function backUp(rows: string, options = {}): Promise<readonly string[]> {
+  const { ctx, file } = await machine('source', options);
   writeFileSync(file, rows);
   return await ctx.trees.parts((await cluster.scheduler(ctx).backUpNow(SET)).root, never);
 }
@@ -52,9 +55,9 @@ function assignTo(name: string): void {
   cluster.records.assign(cluster.slot, nodeId(name));
 }
 
-it('adds the image volume of a running task to its backups once every peer can restore it', async () => {
-  expect(await backUp('rows', 7)).toEqual(['volume/data']);
-  expect(await backUp('rows', 8)).toEqual(['volume/data', PART]);
+it('adds the image volume of a running task to its backups once it is recorded', async () => {
+  expect(await backUp('rows', WITHOUT_VOLUME)).toEqual(['volume/data']);
+  expect(await backUp('rows')).toEqual(['volume/data', PART]);
 });
 
 it('restores an image volume on a machine that has neither the backup nor an image that declares it', async () => {
@@ -75,8 +78,8 @@ it("restores into a new task's volume although the machine has the data in the o
 });
 
 it('sets aside an image volume that is in no backup instead of overwriting it', async () => {
-  await backUp('old', 7);
-  await prefetchData((await machine('target', { version: 7 })).ctx, SET, never);
+  await backUp('old', WITHOUT_VOLUME);
+  await prefetchData((await machine('target', WITHOUT_VOLUME)).ctx, SET, never);
   const { ctx, file } = await machine('target');
   writeFileSync(file, 'only here');
   await backUp('new');

@@ -1,13 +1,4 @@
-import {
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  truncateSync,
-  writeFileSync,
-} from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
@@ -17,7 +8,7 @@ import { releaseHolds } from '#features/data/backup/core-checks.ts';
 import { checkLive, completeStoppedBackup, startLiveChecks } from '#features/data/backup/service/live-check.ts';
 import { backupAlerts } from '#features/monitoring/alerts/conditions.ts';
 import { eventsOf, FIRST_ALERT_TYPES } from '#features/monitoring/alerts/model.ts';
-import { type ChunkId, type DataSetRecord, MIN_SPAN_MS } from '#model/backups.ts';
+import { type ChunkId, type DataSetRecord, MIN_SPAN_MS, newestBackup } from '#model/backups.ts';
 import { VERSION_SETTING } from '#model/cluster-version.ts';
 import { monoMs, nodeId } from '#model/ids.ts';
 import { DataCluster, SET } from '#test/fixtures/data-cluster.ts';
@@ -26,11 +17,11 @@ import { never, untilTimesAreOld } from '#test/fixtures/trees.ts';
 vi.mock('#adapters/worker/worker-link.ts', () => import('#test/fixtures/worker-here.ts'));
 
 /** A replica with one file and one backup. Its policy keeps two backups. */
-async function setUp(version = 9) {
+async function setUp() {
   const cluster = new DataCluster(['n1'], 0);
   const { machines, records } = cluster;
   onTestFinished(() => machines.end());
-  records.commit({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
+  records.commit({ type: 'setting.set', key: VERSION_SETTING, value: '14' });
   const ctx = await cluster.ctx(machines.add('n1'));
   const volume = cluster.volume('n1');
   mkdirSync(volume);
@@ -144,20 +135,12 @@ it('the background check reaches damage in a later part, and a part that passes 
   expect(await round()).toEqual([8 * 1024 ** 3, 1]);
 });
 
-it('in a cluster of version 8 nothing new is recorded, and a damaged file is not forced into the backups', async () => {
-  const bed = await setUp(8);
-  await damageFile(bed);
-  expect((await bed.check()).different).toBe(1);
-  expect(await bed.fileIn((await bed.scheduler.backUpNow(SET)).root)).toBe('good');
-  rmSync(join(bed.volume, 'file'));
-  await bed.scheduler.backUpNow(SET);
-  expect(JSON.stringify(bed.set())).not.toMatch(/held|leftOut|lowMark|compared/);
-});
-
 it('a stopped replica whose last backup an earlier release left empty is backed up again', async () => {
-  const bed = await setUp(8);
+  const bed = await setUp();
   const { cluster, ctx } = bed;
   await backUpNothing(bed);
+  // That release did not record what a backup left out.
+  Reflect.deleteProperty(newestBackup(bed.set()) ?? {}, 'leftOut');
   cluster.records.release(cluster.slot);
   const stamp = await ctx.local.stamp(SET);
   if (stamp !== undefined) await ctx.local.write({ ...stamp, settled: true });
@@ -171,8 +154,8 @@ it('a webhook for all earlier alert types gets the new ones, and a selective one
   expect(eventsOf({ ...hook, events: ['machine.lost'] })).toEqual(['machine.lost']);
 });
 
-it.each([12, 13])('a slow backup records its span only from version 13 on: version %i', async (version) => {
-  const bed = await setUp(version);
+it('a slow backup records its span', async () => {
+  const bed = await setUp();
   writeFileSync(join(bed.volume, 'file'), 'later');
   const write = bed.ctx.local.write.bind(bed.ctx.local);
   // A slow disk. The stamp is written while the snapshot is taken.
@@ -181,5 +164,5 @@ it.each([12, 13])('a slow backup records its span only from version 13 on: versi
     await write(...args);
   });
   const { spanMs = 0 } = await bed.scheduler.backUpNow(SET);
-  expect(spanMs >= MIN_SPAN_MS).toBe(version === 13);
+  expect(spanMs).toBeGreaterThanOrEqual(MIN_SPAN_MS);
 });

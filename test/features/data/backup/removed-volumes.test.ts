@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { BackupContext } from '#features/data/backup/service/context.ts';
 import { restoreData } from '#features/data/backup/service/restore.ts';
-import { arrangeVolumes } from '#features/data/project-volumes/stored-volumes.ts';
 import { nodeId } from '#model/ids.ts';
 import type { Runtime } from '#ports/runtime.ts';
 import { DataCluster, SET } from '#test/fixtures/data-cluster.ts';
@@ -27,7 +26,7 @@ const fileOf = (machine: string, volume: string): string => join(dirOf(machine, 
 const withoutBackup = (): string => (cluster.newest?.holders.includes(nodeId('b')) ? 'c' : 'b');
 
 /** Starts the task with these volumes. `backUp` returns the parts of a new backup. */
-async function start(machine: string, names: readonly string[], version = 8) {
+async function start(machine: string, names: readonly string[]) {
   const { records } = cluster;
   if (cluster.slot.state.kind === 'assigned') records.release(cluster.slot);
   records.assign(cluster.slot, nodeId(machine));
@@ -46,7 +45,6 @@ async function start(machine: string, names: readonly string[], version = 8) {
   const state = () => ({
     ...records.latest,
     tasks: new Map([[taskId, { ...records.task, spec }]]),
-    cluster: { ...records.latest.cluster, version },
   });
   const ctx = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
   const { slot, generation, state: slotState } = cluster.slot;
@@ -73,11 +71,6 @@ it('fails over with a backup that holds a removed volume, and overwrites no loca
   expect(kept.map(({ path }) => readFileSync(join(path, 'rows'), 'utf8'))).toEqual(['only here']);
 });
 
-it('leaves a removed volume out of backups that older peers have to restore', async () => {
-  await backUpBoth();
-  expect(await (await start('a', ['data'], 7)).backUp()).toEqual(['volume/data']);
-});
-
 it('continues its backups when the removed volume is deleted by hand', async () => {
   await backUpBoth();
   const { ctx, backUp } = await start('a', ['data']);
@@ -86,16 +79,6 @@ it('continues its backups when the removed volume is deleted by hand', async () 
   rmSync(dirOf('a', 'old'), { recursive: true });
   await backUp();
   expect(cluster.newest && (await ctx.trees.parts(cluster.newest.root, never))).toEqual(['volume/data']);
-});
-
-it('does not let another service start a removed volume empty', async () => {
-  await backUpBoth();
-  const { ctx } = await start('a', ['data']);
-  const stacks = { dataOwnersOf: () => [], isStackData: () => false, movedVolumes: () => [] };
-  const mounts = { ...ctx, ...stacks, selections: new Set<never>(), mayExpire: () => true };
-  const arrange = (task: string) => arrangeVolumes(mounts, 'shop', [{ task, volume: 'old', backedUp: true }], never);
-  await expect(arrange('shop-web')).rejects.toThrow('has to move from db to shop-web');
-  await expect(arrange('db')).resolves.toBeDefined();
 });
 
 it('runs and fails over with nothing to back up, and warns', async () => {

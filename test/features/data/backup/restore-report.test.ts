@@ -17,9 +17,9 @@ const [OLD, NEW, MASTER] = ['old', 'new', 'master'].map(nodeId) as [NodeId, Node
 const settle = () => new Promise((resolve) => setImmediate(resolve));
 
 /** Three machines whose clocks are hours apart. The task runs on OLD. */
-function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
+function scene(onPartition: 'stop' | 'keep' = 'stop') {
   const records = new Records([MASTER, OLD, NEW], 2, () => 0);
-  records.commit({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
+  records.commit({ type: 'setting.set', key: VERSION_SETTING, value: '14' });
   const time = { now: 0, oldHeardAt: 0 };
   const sent: string[] = [];
   const dead = new Set<NodeId>();
@@ -126,13 +126,13 @@ test('the window ends when the machine was last heard, whatever the clocks say',
   s.die(16_000);
   expect(await s.start(NEW, 'backup')).toMatchObject({ source: 'backup', previousNode: OLD, missingMs: 7000 });
   expect(s.message()).toBe(
-    'db.0 on new restored the backup of 1970-01-01T00:00:10Z (bbbbbbbbbbbb); up to 7 s of writes are missing, counted until old was last heard',
+    'db.0 on new restored the backup of 1970-01-01T00:00:10.000Z (bbbbbbbbbbbb); up to 7 s of writes are missing, counted until old was last heard',
   );
   expect(s.records.task.decisions.at(-1)).toMatchObject({ what: 'restored', restore: s.slot().restore });
 });
 
 test('the report names the time that chooses its backup in --at', async () => {
-  const s = scene(14);
+  const s = scene();
   s.commit(10_000, 2_345);
   s.die(16_000);
   await s.start(NEW, 'backup');
@@ -182,7 +182,7 @@ test('a hand-over and a clean shutdown lose nothing', async () => {
 });
 
 test.each(['stop', 'keep'] as const)("a stopped task's last backup is final with onPartition: %s", async (mode) => {
-  const s = scene(9, mode);
+  const s = scene(mode);
   s.commit(10_000);
   await s.announce(10_000, true);
   expect(await s.isFinal()).toBe(false);
@@ -197,7 +197,7 @@ test.each([
   ['before', false, expect.stringContaining('old ran it last and does not answer'), 4000],
   ['after', true, undefined, 0],
 ])('a stopped task whose machine dies %s its final backup', async (_, hasStopped, error, missingMs) => {
-  const s = scene(9, 'keep');
+  const s = scene('keep');
   s.commit(10_000);
   s.desire('stopped');
   await s.announce(10_000, hasStopped);
@@ -234,14 +234,4 @@ test('a restart is reported only when it restores a backup', async () => {
   expect(await s.start(OLD, 'resumed')).toBeUndefined();
   Object.assign(s.time, { now: 40_000, oldHeardAt: 40_000 });
   expect(await s.start(OLD, 'backup')).toMatchObject({ source: 'backup', previousNode: OLD, missingMs: 31_000 });
-});
-
-test('nothing is sent or recorded while a peer of version 8 is a member', async () => {
-  const s = scene(8);
-  s.commit(10_000);
-  await s.announce(10_000);
-  s.die(16_000);
-  expect(await s.start(NEW, 'backup')).toBeUndefined();
-  expect(s.slot().state).not.toHaveProperty('previous');
-  expect(s.sent).toEqual([]);
 });

@@ -3,8 +3,8 @@ import type { BackupContext } from '#features/data/backup/service/context.ts';
 import { standbyFacts } from '#features/data/backup/service/standby-status.ts';
 
 /** A machine with a complete standby. */
-function machine(version: number, sizeBytes: number) {
-  const state = { cluster: { version }, dataSets: new Map([['db.0', { backups: [{ sizeBytes, files: 1 }] }]]) };
+function machine(sizeBytes: number) {
+  const state = { dataSets: new Map([['db.0', { backups: [{ sizeBytes, files: 1 }] }]]) };
   const candidates = new Map([['db.0', { refreshed: { sizeBytes, ms: 10 } }]]);
   return {
     peer: { state: () => state },
@@ -12,8 +12,7 @@ function machine(version: number, sizeBytes: number) {
   } as unknown as BackupContext;
 }
 
-it('reports a large standby, but not while an earlier release would reject facts with that field', () => {
-  expect(standbyFacts(machine(10, 2 ** 30))).toEqual([{ set: 'db.0', percent: 100 }]);
-  expect(standbyFacts(machine(10, 2 ** 20))).toEqual([]);
-  expect(standbyFacts(machine(9, 2 ** 30))).toEqual([]);
+it('reports a large standby, and no light one', () => {
+  expect(standbyFacts(machine(2 ** 30))).toEqual([{ set: 'db.0', percent: 100 }]);
+  expect(standbyFacts(machine(2 ** 20))).toEqual([]);
 });

@@ -48,7 +48,14 @@ export function fakeCluster() {
 
   function addTask(name: string, fields: object = {}, first = backup()) {
     const slot: ExportView['tasks'][number]['data'][number] = { slot: 0, runs: true, isOwn: true, backup: first };
-    view.tasks.push({ id: name, name, document: { volumes: [], ...fields }, desired: 'running', data: [slot] });
+    view.tasks.push({
+      id: name,
+      name,
+      document: { volumes: [], ...fields },
+      desired: 'running',
+      data: [slot],
+      unprotectedPaths: [],
+    });
     return slot;
   }
 

@@ -12,7 +12,6 @@ import { serviceDirectory, withheld } from '#features/network/service-network/co
 import { addressFault } from '#features/network/service-network/views.ts';
 import type { FeatureRestore } from '#features/restore-hooks.ts';
 import { decodeCbor, encodeCbor } from '#model/cbor.ts';
-import { TaskOrgError } from '#model/errors.ts';
 import { requiredGrants } from '#model/host-access.ts';
 import { parseTaskDocument } from '#model/task-document.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
@@ -151,10 +150,6 @@ describe('a restore', () => {
     const { restore } = await target(ISOLATION_VERSION - 1);
     await expect(restore(undefined, [living])).rejects.toThrow('needs this release on every machine');
     expect((await restore('take-over', [living])).isOn).toBe(false);
-    const earlier = { json: () => Promise.reject(new TaskOrgError('not_found', 'no route')) } as unknown as ApiClient;
-    const plan = (mode: RestoreMode) => planGuard(earlier, exported, [], { mode, isFull: true });
-    await expect(plan('rehearse')).rejects.toMatchObject({ code: 'wrong_version' });
-    expect(await plan(undefined)).toEqual({ isOn: false, warnings: [expect.stringContaining('too old')] });
   });
 });
 

@@ -92,13 +92,12 @@ function flipBit(pack: string): void {
 }
 
 /** An empty cluster. `changes` are the requests that would change a record or an engine. */
-function fakeCluster(space: object | undefined = { availableBytes: 1e9, freeBytes: 1e9 }) {
+function fakeCluster(space = { availableBytes: 1e9, freeBytes: 1e9 }) {
   const changes: string[] = [];
   const received: ChunkId[] = [];
   const client = {
     get: async (path: string) => {
       if (path !== '/v1/import/space') return { items: [], tasks: [] };
-      if (Object.keys(space).length === 0) throw new TaskOrgError('not_found', 'no route');
       return space;
     },
     json: async (method: string, path: string, body?: { chunks?: ChunkId[] }) => {
@@ -213,17 +212,6 @@ describe('a restore from a target', () => {
     const { restore, changes, received } = fakeCluster(space);
     await expect(restore()).rejects.toMatchObject({ code: 'disk_full' });
     expect([...changes, ...received]).toEqual([]);
-  });
-
-  it('checks the data on the client for a peer of an earlier release', async () => {
-    const { restore, changes } = fakeCluster({});
-    const pack = packOf(tuesday);
-    flipBit(pack);
-    await expect(restore()).rejects.toThrow('nothing was changed');
-    expect(changes).toEqual([]);
-    flipBit(pack);
-    await restore();
-    expect(changes).toContain('PUT /v1/tasks/ID/snapshot?slot=0');
   });
 
   it('reads an image twice if the default staging directory is unusable, and refuses a chosen one', async () => {

@@ -20,6 +20,7 @@ it('exports project files, and restores them before their task starts', async ()
     document,
     desired: 'running',
     data: [],
+    unprotectedPaths: [],
     seeds: [{ name: SEED, root, holders: [] }],
   };
   const dataKeys = [Buffer.from(DATA_KEY).toString('base64url')];

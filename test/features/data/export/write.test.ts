@@ -264,8 +264,9 @@ describe('the age of the data', () => {
   });
 
   it('is null for volumes without backups and for host paths that are written', async () => {
-    const { addTask, run, manifest } = await begin();
+    const { addTask, view, run, manifest } = await begin();
     addTask('off', { backup: 'off', volumes: [{ name: 'data', path: '/data' }] });
+    view.tasks.at(-1)?.unprotectedPaths.push('/data');
     addTask('writer', { binds: [{ source: '/srv/files', readOnly: false }] });
     addTask('reader', { binds: [{ source: '/srv/files', readOnly: true }] });
     expect(await run()).toMatchObject({

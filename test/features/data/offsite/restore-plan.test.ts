@@ -75,6 +75,6 @@ it('goes back with one command for a stack only if that leaves its other data al
     { set: 'b.0', backup: 'z' },
   ];
   const undo = (sets: string[]) => undoCommand(items, { name: 's', sets });
-  expect(undo(['a.0', 'b.0'])).toBe('task-org backup restore --stack s y z');
-  expect(undo(['a.0', 'b.0', 'c.0'])).toBe('task-org backup restore a.0 y');
+  expect(undo(['a.0', 'b.0'])).toBe('task-org restore --stack s --data-only --backup y,z');
+  expect(undo(['a.0', 'b.0', 'c.0'])).toBe('task-org restore a.0 --backup y');
 });

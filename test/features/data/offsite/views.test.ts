@@ -205,7 +205,7 @@ describe('the off-site snapshot', () => {
     expect(s.loss('db')?.state).toBe('ok');
   });
 
-  it('adds no time to a schedule while an earlier release may have to read it', () => {
+  it('replays a schedule of version 8 without the time at which it was added', () => {
     const s = site(8);
     s.schedule('nightly');
     expect(schedules.get(s.state, 'nightly')).not.toHaveProperty('addedAt');

@@ -2,12 +2,10 @@ import { describe, expect, it } from 'vitest';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { submitJob } from '#features/compute/jobs/core/commands.ts';
 import { parseJobDocument } from '#features/compute/jobs/document.ts';
-import { whySpecUnsupported } from '#model/released/commands.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { taskAt } from '#model/task-update.ts';
 import { assign, type Draft, desire, POLICY, remove, submit } from '#test/core/state/fixtures.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
-import { taskSpec } from '#test/model/fixtures.ts';
 
 const DB = { name: 'db', image: 'postgres:17', volumes: ['data:/data'] };
 const TWO = { copies: 2, minCopies: 1 };
@@ -195,28 +193,6 @@ describe('the convert route', () => {
     run(desire(db().id, 'stopped'));
     expect(await call('PUT', '/tasks/worker/replication', { replication: 'sync' })).toMatchObject({ name: 'db' });
     expect(db()).toMatchObject({ desired: 'stopped', spec: { replication: TWO, backup: { everyMs: 60_000 } } });
-  });
-});
-
-describe.each([7, 8])('a cluster at version %i', (version) => {
-  const refusal = `'replication' is not supported at cluster version ${version}; upgrade every machine first`;
-  const compose = 'name: shop\nservices: {db: {image: a, volumes: ["data:/data"]}}\nvolumes: {data: {}}';
-
-  it.each([
-    ['POST', '/tasks', { ...DB, name: 'new', replication: 'sync' }],
-    ['POST', '/publish', { ...DB, name: 'new', replication: 'sync' }],
-    ['PUT', '/tasks/db', { ...DB, replication: 'sync' }],
-    ['PUT', '/tasks/db/replication?dryRun=true', { replication: 'sync' }],
-    ['PUT', '/cluster/settings', { replication: 'sync' }],
-    ['POST', '/stacks', { compose, replication: 'sync', dryRun: true }],
-  ] as const)('refuses %s %s', async (method, path, body) => {
-    const { call } = await recordsApi(version);
-    expect(await call('POST', '/tasks', { ...DB, replication: 'none' })).toMatchObject({ status: 'accepted' });
-    expect((await call(method, path, body)).error.message).toContain(refusal);
-  });
-
-  it('refuses a spec that arrives by gossip', () => {
-    expect(whySpecUnsupported(version, taskSpec(REPLICATED))).toContain(refusal);
   });
 });
 

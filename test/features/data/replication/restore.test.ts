@@ -108,14 +108,14 @@ describe('the check before the stop', () => {
     size: number;
     volume: object;
     disks: Record<string, number>;
-    /** What can give way on each machine. A machine without an entry runs an earlier release. */
+    /** What can give way on each machine. A machine without an entry refuses the request. */
     trash: Record<string, number>;
     dead: NodeId[];
     backupError: Error;
     fetchError: Error;
   }>;
   function contextFor({ size = 1024, volume = {}, disks = {}, trash = {}, dead = [], backupError, fetchError }: Facts) {
-    const { driver } = clusterAt(13, {
+    const { driver } = clusterAt(14, {
       dead,
       spec: { replication: { copies: 2, minCopies: 1, sizeBytes: size * MIB } },
     });
@@ -129,7 +129,7 @@ describe('the check before the stop', () => {
         ...(node === N1 && { volume: { ...VOLUME, ...volume } }),
       }),
       makeRoom: async ({ bytes }: { bytes: number }, node: NodeId) => {
-        if (trash[node] === undefined) throw new TaskOrgError('refused', 'unknown method');
+        if (trash[node] === undefined) throw new TaskOrgError('refused', 'it makes no room');
         const mib = (disks[node] ?? 200) + trash[node];
         if (mib * MIB >= bytes) [disks[node], trash[node]] = [mib, 0];
         return await data.freeSpace(SET, node);

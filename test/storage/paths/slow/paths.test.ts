@@ -9,7 +9,7 @@ import { deleted, versions } from '#storage/paths/history.ts';
 import { contents, differences, entries, lookUp, planRestore } from '#storage/paths/queries.ts';
 import { SnapshotReader } from '#storage/paths/snapshot-reader.ts';
 import type { ChunkId } from '#model/backups.ts';
-import { containing } from '#model/name-patterns.ts';
+import { matching } from '#model/name-patterns.ts';
 import { printable } from '#model/file-names.ts';
 import { openChunkFiles } from '#storage/chunks/chunk-files.ts';
 import { openDirectoryTrees } from '#storage/snapshots/directory-trees.ts';
@@ -162,7 +162,7 @@ it('reads a few leaves of a large folder for a page, a listing above it or a com
   const { leaves } = await before.part('work');
   expect(fetched).toBeLessThan(leaves.length / 3);
   expect(await paths(entries(before, 'work/big'))).toEqual(names);
-  expect(await paths(entries(before, 'work', undefined, containing('u\u0308N')))).toEqual(['z/Ünï']);
+  expect(await paths(entries(before, 'work', undefined, matching('u\u0308N')))).toEqual(['z/Ünï']);
   const { chunks } = await putBack(after, before, `work/${names[7000]}`);
   expect(chunks.filter((id) => !leaves.includes(id)).length).toBeLessThanOrEqual(3);
 });

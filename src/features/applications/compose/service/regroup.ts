@@ -107,5 +107,5 @@ function inheritReplication(api: ApiContext, spec: TaskSpec, document: unknown, 
   const isDefault = !taskNamed(state, spec.name)?.spec.replication && isRecord(document) && !document.replication;
   if (source === undefined || (replication !== undefined && !isDefault)) return spec;
   const inherited = withDefaultReplication(view, { ...plain, name: source }, document, taskNamed(state, source)?.spec);
-  return withDefaultRetention(state, { ...inherited, name: spec.name }, document);
+  return withDefaultRetention({ ...inherited, name: spec.name }, document);
 }

@@ -7,7 +7,7 @@ import type { TaskRecord } from '#model/records.ts';
 import { shortList } from '#model/short-list.ts';
 import { isInTestStack } from '#model/test-stacks.ts';
 import { type ApiContext, expectVersion, proposeCommand, untilApplied } from '#services/api/context.ts';
-import { hasTrash, stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
+import { stopForTrash, trashRefAt } from '#services/api/move-to-trash.ts';
 import type { TrashRef } from '#services/api/schemas-trash.ts';
 import { stopInOrder, whyMayStillRun } from '#services/api/stop-task.ts';
 import { seedPrefix } from '#features/data/project-volumes/document.ts';
@@ -53,7 +53,7 @@ export async function takeDown(
     // A one-off task, or the holder of its volumes, may have been removed meanwhile.
     await orderStop(api, running, timeout).catch(ignoreNotFound);
     const task = { ...running, desired: 'stopped' } as const;
-    const isForTrash = data !== false && !isAdopting && hasTrash(api);
+    const isForTrash = data !== false && !isAdopting;
     const problems = await (isForTrash
       ? stopForTrash(api, task)
       : stopInOrder(api, task, data === false && !isAdopting));
@@ -66,10 +66,9 @@ export async function takeDown(
   const some = typeof chosen === 'object' ? chosen : undefined;
   const sets = [...(some?.deleted ?? [])];
   warnings.push(...(some?.warnings ?? []));
-  if (sets.length > 0 && !hasTrash(api))
-    warnings.push('no data was deleted: deleting only a part of it needs this release on every machine');
-  const trash = chosen !== false &&
-    hasTrash(api) && { trash: { seedPrefix: seedPrefix(name), sets, ...(unsaved.length > 0 && { unsaved }) } };
+  const trash = chosen !== false && {
+    trash: { seedPrefix: seedPrefix(name), sets, ...(unsaved.length > 0 && { unsaved }) },
+  };
   const { index } = await proposeCommand(api, `stack ${name}`, removeStack, { name, data: chosen === 'all', ...trash });
   await untilApplied(api, index);
   const mayRun = whyMayStillRun(api, tasks);

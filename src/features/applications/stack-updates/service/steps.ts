@@ -378,7 +378,7 @@ async function applyVersions(work: Work, { specs, basis }: Versions): Promise<st
     stop: stopWavesKeepingEnded(tasks),
     sets: dataSetsIn(tasks),
     readsData: true,
-    stage: async (id = '', [doubt]) => {
+    stage: async (id, [doubt]) => {
       // A rollback to an incomplete backup would take acknowledged writes away.
       if (doubt !== undefined) throw new TaskOrgError('unreachable', doubt, { retryable: true });
       await backUp(work, withOwners(state(), elsewhere ?? []));

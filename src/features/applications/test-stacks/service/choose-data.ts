@@ -85,7 +85,7 @@ function newestInCluster(ctx: TestStackContext, stack: string): ChosenData {
   );
   const running = tasks.filter(isActive).map(({ spec }) => spec.name);
   const instant = presentInstant(state, tasks, { items, instants, running, warnings: [] });
-  const chosen = chooseBackups(items, [], undefined, completedAt, instant?.backups);
+  const chosen = chooseBackups(items, [], undefined, instant?.backups);
   const isOneInstant = instants.some(({ backups }) => backups.every((id, i) => id === chosen[i]?.id));
   const data = chosen.map(({ set, id }) => ({ set: set as DataSetId, root: id as ChunkId }));
   return {

@@ -47,7 +47,7 @@ async function admit(api: ApiContext, draft: Draft): Promise<Configuration> {
   const entities = draft.entities.map(({ path: _path, outputDocument: _output, document, ...entity }) => {
     const before = taskNamed(state, entity.spec.name)?.spec;
     const replicated = withDefaultReplication(api.driver.clusterView(), entity.spec, document, before);
-    const spec = withQuickStart(withDefaultRetention(state, replicated, document));
+    const spec = withQuickStart(withDefaultRetention(replicated, document));
     const files = SECRET_KINDS.flatMap((kind) => {
       const references = spec[`${kind}s`]?.map((one) => {
         const source = stored.get(`${kind}/${one.source}`);

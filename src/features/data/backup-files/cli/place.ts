@@ -21,7 +21,7 @@ export interface Flags {
   /** With `offsite`: only this target. */
   readonly from?: string;
   readonly search?: string;
-  readonly match?: string;
+  readonly match?: string | undefined;
   readonly compare?: string;
   readonly versions?: true;
   readonly deleted?: true;

@@ -19,13 +19,12 @@ import {
   describeKept,
   describePlan,
   fullerVersions,
-  readAgain,
   RESTORE_VERBS,
   splitsDatabase,
 } from '../text.ts';
 import { chooseSnapshot, describeFile, type Flags, noBackup, type Place, placeOf, volumesIn } from './place.ts';
 
-// Puts one file or folder back, for `restore` and for the older `volume restore`.
+// Puts one file or folder back.
 
 const START_MS = 10 * 60_000;
 
@@ -111,20 +110,6 @@ async function carryOut(
   note(
     `${place.given} is back${last?.omissions.length ? ', without the entries that only earlier backups have' : ''}.`,
   );
-}
-
-export async function restoreWithRestart(client: ApiClient, text: string, flags: Flags): Promise<void> {
-  const place = await pathPlace(client, text);
-  const chosen = await chooseSnapshot(place, flags);
-  const last = chosen === undefined ? await lastVersion(place, flags) : undefined;
-  if (last?.lastSeen.newest)
-    throw new TaskOrgError('invalid_input', `${place.given} exists, so choose a version with --backup or --at`, {
-      hint: `task-org volume files --versions ${text}`,
-    });
-  const request = { backup: last?.backup ?? chosen ?? '', ...scopeOf(flags) };
-  const plan = await post(place, { ...request, dryRun: true });
-  await show(place, plan, request, last);
-  await carryOut(place, text, plan, { ...request, ...readAgain(plan) }, flags, last);
 }
 
 /**

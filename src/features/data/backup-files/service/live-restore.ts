@@ -3,7 +3,6 @@ import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import { newestBackup } from '#model/backups.ts';
 import { readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { partOf } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { formatBytes } from '#model/human-units.ts';
@@ -23,7 +22,6 @@ import type { Snapshots } from './snapshots.ts';
 // Adds missing entries to the data of a running task, on the machine that runs it. README.md has the steps.
 
 export const METHOD_ADD_MISSING = 'files.add-missing';
-const LIVE_RESTORE_VERSION = 13;
 const NEVER = new AbortController().signal;
 
 const Request = Type.Object({
@@ -72,7 +70,7 @@ export class LiveRestores {
   ): Promise<Found | undefined> {
     const { driver, transport } = this.#ctx;
     const state = task?.slots[slot]?.state;
-    if (state?.kind !== 'assigned' || !clusterSupports(driver.peer.state(), LIVE_RESTORE_VERSION)) return undefined;
+    if (state?.kind !== 'assigned') return undefined;
     const [payload, options] = [encode({ set, ...what }), { timeoutMs: LIMITS.dataWorkMs, signal }];
     const answer = await (state.node === driver.peer.self
       ? this.answer(payload, signal)

@@ -1,12 +1,10 @@
 import { pinCause } from '#core/state/apply-retention.ts';
 import { hostPathsWithData, isBackupRefused } from '#core/state/host-path-data.ts';
 import type { ChunkId, DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { PinCause } from '#model/kept-backups.ts';
 import { offsiteOnlyError } from '#model/offsite-only.ts';
-import { RETENTION_VERSION } from '#model/retention.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import { type ApiContext, expectOk } from '#services/api/context.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
@@ -86,7 +84,6 @@ export async function pinBackup(
   root: ChunkId,
   cause?: PinCause,
 ): Promise<string | undefined> {
-  if (!clusterSupports(ctx.driver.peer.state(), RETENTION_VERSION)) return 'upgrade all peers to keep manual backups';
   const done = await ctx.driver.propose({
     type: 'backup.pin',
     by: ctx.self,

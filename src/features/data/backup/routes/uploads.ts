@@ -58,22 +58,14 @@ const captureWritten = (
   });
 
 /** For an archive whose names begin with their parts. It may hold only `paths`, what is below them, and the folders above them. */
-export function captureArchive(
+function captureArchive(
   ctx: WriterContext,
   source: Archive,
   paths: readonly string[],
   signal: AbortSignal,
-  isRequired = false,
 ): Promise<Capture> {
   const accepts = (name: string): boolean => paths.some((path) => isBelow(name, path) || isBelow(path, name));
-  const unpack = async (dir: string): Promise<void> => {
-    const missing = new Set(isRequired ? paths : []);
-    const beforeEntry = async (names: readonly string[]): Promise<void> => {
-      for (const path of missing) if (isBelow(names.join('/'), path)) missing.delete(path);
-    };
-    await unpackFiles(source, dir, { owner: 'kept', accepts, setXattr, beforeEntry }, signal);
-    for (const path of missing) throw new TaskOrgError('invalid_input', `the archive does not hold ${path}`);
-  };
+  const unpack = (dir: string) => unpackFiles(source, dir, { owner: 'kept', accepts, setXattr }, signal);
   return captureWritten(ctx, paths.map(partOf), unpack, signal);
 }
 

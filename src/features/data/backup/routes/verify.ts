@@ -45,7 +45,6 @@ async function compare(ctx: BackupApiContext, set: DataSetRecord): Promise<LiveC
     const points = mountPointsOf(peer.state(), ownerOf(peer.state(), set.id)?.task);
     return { ...check, examples: check.examples.map((one) => inTask(one, points)) };
   } catch (cause) {
-    const { kind, message } = toTaskOrgError(cause);
-    return kind === 'unknown_method' ? `${name} runs an older release` : `${name}: ${named(peer, message)}`;
+    return `${name}: ${named(peer, toTaskOrgError(cause).message)}`;
   }
 }

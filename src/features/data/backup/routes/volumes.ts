@@ -141,7 +141,7 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
     async (request) => {
       const task = findTask(peer, request.params.task);
       const { backup: _backup, noBackup: _noBackup, ...spec } = task.spec;
-      const backup = policyOf(ctx, task.spec, request.body);
+      const backup = policyOf(task.spec, request.body);
       // A member of a group has no policy of its own, but can refuse the backups of its host paths.
       if (backup !== undefined || writtenDataBinds(spec).length === 0) expectOwnData(task);
       if (
@@ -174,14 +174,14 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
     ),
     ({ query: { task }, body }) => {
       const before = task === undefined ? undefined : findTask(peer, task).spec;
-      const spec = before ? ({ ...before, backup: policyOf(ctx, before, body) } as TaskSpec) : parseTask(ctx, body);
+      const spec = before ? ({ ...before, backup: policyOf(before, body) } as TaskSpec) : parseTask(ctx, body);
       return { warnings: lostWithSpecs(peer.state(), [spec], ctx.clock.wall()) };
     },
   );
 }
 
 /** Merges the request into the current policy. Fields that it omits keep their values. */
-function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
+function policyOf(spec: TaskSpec, body: unknown): TaskSpec['backup'] {
   const asked = (body as { backup?: unknown } | null)?.backup;
   if (asked === undefined || Object.keys(body as object).length !== 1)
     throw new TaskOrgError('invalid_input', "expected {backup: ...} with the fields of a task document's backup");
@@ -195,7 +195,7 @@ function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpe
     volumes: spec.volumes.map(({ name, path }) => `${name}:${path}`),
     backup: merged,
   });
-  if (parsed.ok) return withDefaultRetention(ctx.driver.peer.state(), parsed.spec, { backup: merged }).backup;
+  if (parsed.ok) return withDefaultRetention(parsed.spec, { backup: merged }).backup;
   throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });
 }
 

@@ -3,15 +3,7 @@ import { successorsOf } from './standby-policy.ts';
 import { DEFAULT_COPIES } from '#core/backup/recovery-estimate.ts';
 import { isSaved, type LocalStamp } from '#core/backup/start.ts';
 import { usersOf } from '#core/state/groups.ts';
-import {
-  BACKUP_SPAN_VERSION,
-  type BackupRecord,
-  backupOf,
-  MIN_SPAN_MS,
-  partsOfDataSet,
-  type TakenBackup,
-} from '#model/backups.ts';
-import { BACKUP_CHECKS_VERSION } from '#model/backup-checks.ts';
+import { type BackupRecord, backupOf, MIN_SPAN_MS, partsOfDataSet, type TakenBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
@@ -187,16 +179,14 @@ function recordOf(
     ...(epochId === '' ? {} : { epochId }),
     parent,
     at,
-    ...(spanMs >= MIN_SPAN_MS && clusterSupports(peer.state(), BACKUP_SPAN_VERSION) && { spanMs }),
+    ...(spanMs >= MIN_SPAN_MS && { spanMs }),
     source: peer.self,
     holders,
     files,
     sizeBytes,
     newBytes,
-    ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) && {
-      ...(leftOut !== undefined && { leftOut }),
-      ...(memory && { memory }),
-    }),
+    ...(leftOut !== undefined && { leftOut }),
+    ...(memory && { memory }),
   };
 }
 

@@ -5,7 +5,6 @@ import { ownerOf } from '#core/state/apply-data.ts';
 import { lastHolder } from '#core/state/apply-slots.ts';
 import type { DataSetId } from '#model/backups.ts';
 import { readMessage } from '#model/cbor.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import {
@@ -18,7 +17,6 @@ import {
   Null,
   Whole,
 } from '#model/record-schemas.ts';
-import { RESTORE_REPORT_VERSION } from '#model/restore-report.ts';
 import type { Transport } from '#ports/transport.ts';
 import { isThere } from '#services/api/task-data.ts';
 import type { BackupContext } from './context.ts';
@@ -97,7 +95,6 @@ export function createBackupCoverage(
   return {
     onRequest,
     announce: (set, coverage, at, holders) => {
-      if (!clusterSupports(peer.state(), RESTORE_REPORT_VERSION)) return;
       const payload = encode({ set, coverage: { ...coverage, agoMs: ago(at) } });
       for (const to of holders.filter(isThere(peer))) request(to, METHOD_COVERED, payload).catch(() => {});
     },

@@ -1,11 +1,9 @@
 import { excludedFrom } from '#core/backup/exclusions.ts';
-import { LEASES_VERSION } from '#core/backup/holders.ts';
 import { runsOn } from '#core/backup/recovery-estimate.ts';
 import { backupsStoredOn, liveRoots } from '#core/backup/repair.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import { trashedData } from '#core/state/trash.ts';
 import { backupOf, type ChunkId, hasBackups, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { MonoMs } from '#model/ids.ts';
 import { isOffsiteOnly } from '#model/task-spec.ts';
 import type { BlobUser } from '#storage/blobs/types.ts';
@@ -51,7 +49,6 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
  */
 async function indexOnlyRoots(ctx: BackupContext): Promise<ChunkId[]> {
   const state = ctx.peer.state();
-  if (!clusterSupports(state, LEASES_VERSION)) return [];
   const restored = new Set((await ctx.local.stamps()).map(({ root }) => root));
   return [...state.dataSets.values()]
     .filter(({ id }) => isInVolume(ctx, id))

@@ -1,5 +1,4 @@
 import type { OwedSlot } from '#core/backup/hand-over.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { extendHandOver, MAX_EXTENSION_MS } from '../core-hand-over.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 
@@ -15,11 +14,11 @@ export function extendOnProgress(
   ctx: Pick<BackupContext, 'peer' | 'clock' | 'propose'>,
   { task, slot: { slot, generation } }: OwedSlot,
 ): () => void {
-  const { peer, clock } = ctx;
+  const { clock } = ctx;
   let extendedAt = clock.mono();
   return () => {
     const byMs = Math.min(MAX_EXTENSION_MS, Math.round(clock.mono() - extendedAt));
-    if (byMs < EXTEND_EVERY_MS || !clusterSupports(peer.state(), 9)) return;
+    if (byMs < EXTEND_EVERY_MS) return;
     extendedAt = clock.mono();
     const body = { taskId: task.id, slot, generation, byMs };
     // A lost extension costs only its own share of the limit.

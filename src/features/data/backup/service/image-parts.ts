@@ -1,11 +1,10 @@
 import { existsSync } from 'node:fs';
-import { MAX_PARTS, MAX_PARTS_BEFORE_V11 } from '#storage/snapshots/snapshot-format.ts';
+import { MAX_PARTS } from '#storage/snapshots/snapshot-format.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import type { ChunkId, DataPart } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { toTaskOrgError } from '#model/errors.ts';
-import { isImageVolumePart, KNOWS_IMAGE_VOLUMES } from '#model/image-volumes.ts';
+import { isImageVolumePart } from '#model/image-volumes.ts';
 import { holdsSharedVolumes } from '#model/shared-volumes.ts';
 import { ownMounts } from '#model/task-mounts.ts';
 import type { Runtime } from '#ports/runtime.ts';
@@ -55,32 +54,26 @@ export async function partsOf(
   const named = holdsSharedVolumes(spec) ? own.filter(({ name }) => name !== 'work') : own;
   if (runtime.imageVolumeParts === undefined) return named;
   const retained = [...(stamp?.parts ?? []).map(({ name }) => name), ...stored].filter(isImageVolumePart);
-  const isSupported = retained.length > 0 || clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES);
-  return [...named, ...(isSupported ? await runtime.imageVolumeParts(replica, retained, signal) : [])];
+  return [...named, ...(await runtime.imageVolumeParts(replica, retained, signal))];
 }
 
 /** For a replica that reuses its local data: `parts`, plus the removed volumes that its base backup lacks. */
-export function withRemovedVolumes(
-  ctx: BackupContext,
-  stamp: LocalStamp | undefined,
-  parts: readonly DataPart[],
-): readonly DataPart[] {
-  if (stamp === undefined || !clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+export function withRemovedVolumes(stamp: LocalStamp | undefined, parts: readonly DataPart[]): readonly DataPart[] {
+  if (stamp === undefined) return parts;
   const isRemoved = ({ name }: DataPart) => isNamedVolumePart(name) && !parts.some((part) => part.name === name);
   return [...parts, ...stamp.parts.filter((part) => isRemoved(part) && existsSync(part.path))];
 }
 
 /**
- * The parts that a started replica's backups contain. Removed volumes are omitted while older peers could not restore
- * them, or if the snapshot would have too many parts. Their files stay on this machine.
+ * The parts that a started replica's backups contain. Removed volumes are omitted if the snapshot would have too many
+ * parts. Their files stay on this machine.
  */
 export function partsToBackUp(
   ctx: BackupContext,
   { spec }: DesiredReplica,
   parts: readonly DataPart[],
 ): readonly DataPart[] {
-  const limit = clusterSupports(ctx.peer.state(), 11) ? MAX_PARTS : MAX_PARTS_BEFORE_V11;
-  if (parts.length <= limit && clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+  if (parts.length <= MAX_PARTS) return parts;
   const declared = ownMounts(spec).map(({ name }) => `volume/${name}`);
   const removed = parts.filter(({ name }) => isNamedVolumePart(name) && !declared.includes(name));
   if (removed.length > 0) ctx.log.warn({ task: spec.name, removed }, 'removed volumes are no longer backed up');

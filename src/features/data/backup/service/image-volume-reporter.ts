@@ -1,8 +1,6 @@
 import { sameValue } from '#core/state/stable.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import type { MonoMs } from '#model/ids.ts';
-import { KNOWS_IMAGE_VOLUMES } from '#model/image-volumes.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 import { taskAt } from '#model/task-update.ts';
 
@@ -24,7 +22,6 @@ export function createImageVolumeReporter(ctx: BackupContext, closing: AbortSign
     const task = peer.state().tasks.get(taskId);
     const runtime = task && ctx.runtime(task.spec.runtime);
     if (task === undefined || runtime?.imageVolumes === undefined) return true;
-    if (!clusterSupports(peer.state(), KNOWS_IMAGE_VOLUMES)) return false;
     if (taskAt(task, slot) !== task) return false;
     const { spec, specVersion } = task;
     const volumes = await runtime.imageVolumes(

@@ -4,15 +4,8 @@ import { isLargeData } from '#core/backup/holders.ts';
 import { type Check, DAY_MS } from '#core/backup/reading-budget.ts';
 import type { LocalStamp } from '#core/backup/start.ts';
 import type { CheckPart } from '#model/background-checks.ts';
-import {
-  BACKUP_CHECKS_VERSION,
-  checkFailure,
-  type LiveCheck,
-  type LiveFindings,
-  mayBeDamaged,
-} from '#model/backup-checks.ts';
+import { checkFailure, type LiveCheck, type LiveFindings, mayBeDamaged } from '#model/backup-checks.ts';
 import { type BackupRecord, backupOf, type ChunkId, type DataPart, type DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { startRounds } from '#services/rounds.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -87,7 +80,7 @@ export async function checkLive(
   const failure = checkFailure(check);
   if (failure !== '') log.error({ set, root: check.root, failure }, 'a backup differs from its volume');
   if (background === undefined) ctx.budget.finishedOnRequest('backup', set, backup.sizeBytes, Math.round(check.at));
-  if (clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) && (failure !== '' || background?.isConclusive !== false))
+  if (failure !== '' || background?.isConclusive !== false)
     await commit(
       ctx,
       `the check of ${set}`,
@@ -178,7 +171,6 @@ export function startLiveChecks(ctx: BackupContext, scheduler: Scheduler): { sto
       for (const set of unexamined)
         if (await attempt(set, (signal) => completeStoppedBackup(ctx, set, signal).then(() => true)))
           unexamined.delete(set);
-    if (!clusterSupports(peer.state(), BACKUP_CHECKS_VERSION)) return;
     for (const set of scheduler.statuses().keys()) await compareIfDue(set);
   }
 

@@ -3,7 +3,7 @@ import { criteriaOf, isTooSmall, watchFor } from '#core/state/backup-watch.ts';
 import { type DataLoss, type DataSetId, newestBackup, type TakenBackup } from '#model/backups.ts';
 import { clusterSupports } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
-import { LOSSES_VERSION, REWRITES_VERSION, type Streamed } from '#model/rewrites.ts';
+import { LOSSES_VERSION, type Streamed } from '#model/rewrites.ts';
 import type { LossRequest } from '#ports/data-trees.ts';
 import { commit } from '#services/commit.ts';
 import { recordStreamed, streamedEveryMs } from '../core-streamed.ts';
@@ -46,7 +46,6 @@ export async function withLoss(
   const known = state.dataSets.get(set);
   const former = newestBackup(known);
   if (known === undefined || former?.root !== backup.parent || isTooSmall(former)) return backup;
-  if (!clusterSupports(state, REWRITES_VERSION)) return backup;
   const request = {
     from: former.root,
     root: backup.root,
@@ -64,8 +63,7 @@ export async function watchStreamed(
   signal: AbortSignal,
 ): Promise<void> {
   const { streamed: former, watch } = ctx.peer.state().dataSets.get(set) ?? {};
-  if (!clusterSupports(ctx.peer.state(), REWRITES_VERSION) || (isTooSmall(former ?? snapshot) && isTooSmall(snapshot)))
-    return;
+  if (isTooSmall(former ?? snapshot) && isTooSmall(snapshot)) return;
   let found = {};
   if (former !== undefined && watch !== undefined) {
     const { settledBefore } = criteriaOf(watch, snapshot.at, streamedEveryMs(former, snapshot.at));

@@ -1,11 +1,10 @@
-import { recordSaved, SAVED_VERSION } from '#core/backup/record-saved.ts';
+import { recordSaved } from '#core/backup/record-saved.ts';
 import { isSaved, type LocalStamp } from '#core/backup/start.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { epochIdOf } from '#core/state/epoch-id.ts';
 import { trashedSetOf } from '#core/state/trash.ts';
 import { backupOf, type DataSetId, newestBackup, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { sameGeneration } from '#model/generation.ts';
 import type { AsideData } from '#ports/local-data.ts';
@@ -99,7 +98,7 @@ async function reportSaved(ctx: BackupContext, { set, taskId, generation }: Loca
   const state = ctx.peer.state();
   const mayWait = keepsEveryWrite(state, task, slot.slot) || waitsAfterShutdown(state, task);
   if (task.spec.onNodeLoss !== 'wait' && !mayWait) return;
-  if (clusterSupports(state, SAVED_VERSION) && sameGeneration(slot.generation, generation))
+  if (sameGeneration(slot.generation, generation))
     await ctx.propose(recordSaved.create(commandMeta(ctx), { taskId, slot: slot.slot, generation }));
 }
 

@@ -2,7 +2,6 @@ import { formatReplicaId } from '#core/reconcile/replica-id.ts';
 import type { DesiredReplica, ReplicaId } from '#core/reconcile/types.ts';
 import { adoptionPhase } from '#core/state/adoptions.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { taskAt } from '#model/task-update.ts';
 import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';
@@ -37,7 +36,7 @@ export function watchReplicas(
     const found = new Map<DataSetId, Present>();
     const wasFilling = filling;
     filling = new Set();
-    for (const { taskId, slot, generation, state, startedAt, specVersion: reported = 1 } of peer.replicas()) {
+    for (const { taskId, slot, generation, state, startedAt, specVersion = 1 } of peer.replicas()) {
       const task = peer.state().tasks.get(taskId);
       const runtime = task && ctx.runtime(task.spec.runtime);
       if (state !== 'running' && state !== 'stopping') continue;
@@ -45,7 +44,6 @@ export function watchReplicas(
       const slotState = task.slots[slot]?.state;
       const { spec, specVersion: wanted } = taskAt(task, slot);
       // After an update the old replica is still here, and needs its final backup under its own id.
-      const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
       const replica = { taskId, slot, generation, specVersion, spec, exclusive: false };
       const idGeneration = (slotState?.kind === 'assigned' ? slotState.adopted : undefined) ?? generation;
       const replicaId = formatReplicaId({ ...replica, generation: idGeneration });

@@ -2,11 +2,10 @@ import { missingMs } from '#core/backup/missing-writes.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import { dependentsOf } from '#core/state/groups.ts';
 import { type BackupRecord, backupOf, completedAt, type DataBase, type DataSetId, dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { type MonoMs, wallMs } from '#model/ids.ts';
 import type { PreviousReplica, SlotRecord } from '#model/records.ts';
-import { EXACT_TIME_VERSION, RESTORE_REPORT_VERSION, type RestoreReport } from '#model/restore-report.ts';
+import type { RestoreReport } from '#model/restore-report.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { recordRestore } from '#core/backup/record-restore.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -84,7 +83,7 @@ export function createRestoreReporter(
   const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
 
   function describeBase(set: DataSetId, { root, at }: DataBase): RestoreReport['backup'] {
-    const backup = clusterSupports(peer.state(), EXACT_TIME_VERSION) && backupOf(peer.state().dataSets.get(set), root);
+    const backup = backupOf(peer.state().dataSets.get(set), root);
     return { root, at, ...(backup && { completedAt: wallMs(completedAt(backup)) }) };
   }
 
@@ -110,7 +109,7 @@ export function createRestoreReporter(
       const previous = isRestart
         ? { node: peer.self, generation }
         : (previousOf(slotOf(replica), replica) ?? stoppedOnLostMachine(replica));
-      if (previous === undefined || !clusterSupports(peer.state(), RESTORE_REPORT_VERSION)) return async () => {};
+      if (previous === undefined) return async () => {};
       const early = isRestart ? undefined : estimate(replica, previous);
       return async (source) => {
         if (source === 'resumed' || (isRestart && source !== 'backup')) return;

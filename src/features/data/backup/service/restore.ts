@@ -104,7 +104,7 @@ async function prepareData(
       : canReuseLocalData(replica, epochId, stamp) && !needsRepair(replica, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
   if (canReuse && !isElsewhere && (await confirmLocalData(ctx, stamp, replica, 'start', signal))) {
-    const kept = partsToBackUp(ctx, replica, withRemovedVolumes(ctx, stamp, parts));
+    const kept = partsToBackUp(ctx, replica, withRemovedVolumes(stamp, parts));
     await local.write({ ...next, parts: kept, root: stamp?.root ?? null, ...history });
     if (stamp === undefined) return 'empty';
     if (isResumed) return 'resumed';

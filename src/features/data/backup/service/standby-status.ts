@@ -1,7 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { standbyCheckMs, standbyRestMs } from '#core/backup/recovery-estimate.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { STANDBY_FACTS, type StandbyFact } from '#model/facts.ts';
 import { LIGHT_BYTES } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
@@ -44,7 +43,6 @@ export const standbyTimes = (ctx: BackupContext): { set: DataSetId; ms: number |
 
 /** Omits light data, whose restore is too short to outweigh a machine's load. */
 export function standbyFacts(ctx: BackupContext): StandbyFact[] {
-  if (!clusterSupports(ctx.peer.state(), STANDBY_FACTS.version)) return [];
   const facts = [...ctx.reuse.candidates.keys()].flatMap((set) => {
     const status = statusOf(ctx, set);
     return status !== undefined && status.sizeBytes >= LIGHT_BYTES ? [{ set, percent: status.percent }] : [];

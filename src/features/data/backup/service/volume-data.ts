@@ -91,7 +91,7 @@ async function stampVolume(
   const before = await ctx.local.stamp(set);
   const epochId = epochIdOf(ctx.peer.state().cluster, generation.epoch);
   const isSame = before !== undefined && isSameReplica(replica, epochId, before);
-  const parts = withRemovedVolumes(ctx, before, await partsOf(ctx, runtime, replica, { stamp: before }, signal));
+  const parts = withRemovedVolumes(before, await partsOf(ctx, runtime, replica, { stamp: before }, signal));
   const writer = { set, taskId, generation, epochId, parts: partsToBackUp(ctx, replica, parts) };
   const sequence = isSame && { sequence: before.sequence ?? 0 };
   return [await stampForWrites(ctx, before, { ...writer, ...sequence }, signal), isSame];

@@ -9,7 +9,7 @@ import { isWithin } from '#model/host-access.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
 import { saveEdits } from '#services/api/last-writes.ts';
-import { EMPTIED_VERSION, HOLD_VERSION, holdBackup } from '#features/data/backup/core.ts';
+import { EMPTIED_VERSION, holdBackup } from '#features/data/backup/core.ts';
 import type { Folder } from '../model.ts';
 import { findPlace, type StackLookups } from './place.ts';
 import { runningOn } from './source.ts';
@@ -133,7 +133,7 @@ export class DeletionGuard {
     const { clock, driver } = this.#api;
     const backup = await series.backup;
     series.lastAt = clock.mono();
-    let isHeld = backup === undefined || !clusterSupports(driver.peer.state(), HOLD_VERSION);
+    let isHeld = false;
     let isEmptied = false;
     let counted = 0;
     while (isOngoing(series, clock.mono())) {

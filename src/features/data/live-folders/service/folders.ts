@@ -18,7 +18,7 @@ import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.t
 import { findTaskOrContainer } from '#services/api/find-task.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { allowsTarget } from '#features/applications/host-access/service.ts';
-import { CHOICES_VERSION, recordLive } from '#features/data/project-volumes/core.ts';
+import { recordLive } from '#features/data/project-volumes/core.ts';
 import { isAdoptedSeed, mayBeBindOf } from '#features/data/project-volumes/document.ts';
 import { mountSourceOf, release } from '../fuse/mount-point.ts';
 import {
@@ -319,8 +319,7 @@ export class Folders {
     const state = this.#ctx.driver.peer.state();
     const seed = (groupOwner(state, spec)?.spec ?? spec).volumes.find(({ name }) => name === volume)?.seed;
     if (seed === undefined || isAdoptedSeed(seed) || !mayBeBindOf(spec.stack ?? '', volume, directory)) return false;
-    if (clusterSupports(state, CHOICES_VERSION))
-      await commitAndApply(this.#api, 'the live folder', recordLive.create(metaOf(this.#api), { volume, seed }));
+    await commitAndApply(this.#api, 'the live folder', recordLive.create(metaOf(this.#api), { volume, seed }));
     return true;
   }
 

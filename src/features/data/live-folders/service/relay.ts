@@ -163,11 +163,11 @@ export class Relay {
   }
 
   /** Once an outage has lasted `CONNECT_MS`, further requests fail at once. Otherwise a walk would wait anew for each file. */
-  #mayWaitAfter({ code, kind }: TaskOrgError): boolean {
+  #mayWaitAfter({ code }: TaskOrgError): boolean {
     const now = performance.now();
     const since = this.#outage && now - this.#outage.lastAt < OUTAGE_GAP_MS ? this.#outage.since : now;
     this.#outage = { since, lastAt: now };
-    return now - since < CONNECT_MS && code !== 'refused' && code !== 'invalid_input' && kind !== 'unknown_method';
+    return now - since < CONNECT_MS && code !== 'refused' && code !== 'invalid_input';
   }
 
   #expectCurrent(located: Located): void {
@@ -181,7 +181,7 @@ export class Relay {
       this.#deps.expectAllowed();
       await this.#connectTo(await locateSource(this.#deps.api, this.#deps.sources, this.#folder), mount, left);
     } catch (error) {
-      const problem = problemOf(toTaskOrgError(error));
+      const problem = toTaskOrgError(error).message;
       if (left.aborted) throw error;
       if (problem !== this.#observed)
         this.#deps.ctx.log.info({ directory: this.#folder.directory, problem }, 'live folder is not connected');
@@ -227,9 +227,6 @@ export class Relay {
     }
   }
 }
-
-const problemOf = ({ kind, message }: TaskOrgError): string =>
-  kind === 'unknown_method' ? 'the machine that has its files runs an earlier release; upgrade it' : message;
 
 function attachLocally(socket: Socket, offer: Offer): void {
   sendJson(socket, { type: 'local' } satisfies MountAnswer);

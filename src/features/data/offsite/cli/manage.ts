@@ -48,7 +48,7 @@ export function updateCommand(offsite: Command): void {
 
 /** Counts the snapshots that would expire, if this machine can read the target. */
 async function expiryWarnings(client: ApiClient, name: string, body: UpdateBody): Promise<string[]> {
-  // An earlier release refuses a dry run. The change itself reports any mistake.
+  // The change itself reports any mistake.
   const after = await client
     .json<TargetView>('PATCH', targetPath(name), { ...body, dryRun: true })
     .catch(() => undefined);

@@ -12,7 +12,7 @@ import {
   throwIfDamaged,
 } from '#features/data/export/cli.ts';
 import type { Listed, Manifest } from '#features/data/export/client.ts';
-import { withSource } from './restore.ts';
+import { withSource } from './source.ts';
 import { chooseTarget } from './targets.ts';
 
 interface Options extends ListOptions, SourceFlags {

@@ -1,27 +1,24 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, posix, resolve } from 'node:path';
-import { json } from 'node:stream/consumers';
 import type { ApiClient } from '#client/api-client.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { isBelow, locate, noSuchPath } from '#model/data-paths.ts';
 import { databaseWarnings, expectWholeDatabases } from '#model/databases.ts';
-import { ignoreNotFound, TaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import { printableOf } from '#model/file-names.ts';
 import { describeCost } from '#model/restore-cost-text.ts';
 import { escapeLine } from '#model/terminal-text.ts';
 import type { TreeEntry } from '#ports/data-trees.ts';
-import type { ReplacedData } from '#services/api/schemas-data.ts';
-import { TAR_TYPE } from '#services/api/streaming.ts';
 import { databasesAt } from '#storage/paths/databases.ts';
 import { contents, lookUp } from '#storage/paths/queries.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { note, print, printWarnings } from '#terminal/output.ts';
 import { showProgress } from '#terminal/progress.ts';
-import { awaitData, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { awaitData, type RestoreOptions } from '#terminal/replaced-data.ts';
 import type { Source } from '#features/data/export/client.ts';
 import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { dataTime, livingTasks, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
-import { isolatePath } from './isolated-path.ts';
+import { sendPath } from './isolated-path.ts';
 import { findSavedHostPath, findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
 import { type ReplacedPath, WHOLE_FOLDER } from './schemas.ts';
 import { writeFiles } from './write-files.ts';
@@ -72,7 +69,7 @@ export async function restorePath(
   client: ApiClient,
   source: Source,
   wanted: TaskPath,
-  { yes, dryRun, report = printReplaced, mayDelete, partOfDatabase }: PathOptions,
+  { yes, dryRun, report, mayDelete, partOfDatabase }: PathOptions,
 ): Promise<void> {
   const saved = await find(source, wanted);
   const { name, slot, data } = saved;
@@ -87,42 +84,34 @@ export async function restorePath(
     );
   const { set, path } = locate(task, slot, wanted.path);
   const to = printableOf(path);
-  const isolate = (withoutContent: boolean) => isolatePath(source, data, { path: saved.path, to, withoutContent });
   const post = async (isPlan: boolean): Promise<ReplacedPath> => {
-    const root = await (await isolate(isPlan)).sendTo(client);
+    const root = await sendPath(client, source, data, { path: saved.path, to, withoutContent: isPlan });
     return await client.json('POST', '/v1/import/path', { set, path: to, root, dryRun: isPlan, partOfDatabase });
   };
-  // A peer of an earlier release lacks the route, and takes a tar archive.
-  const { plan, cost } = (await post(true).catch(ignoreNotFound)) ?? {};
-  for (const one of plan?.items.filter(({ change }) => change === 'removed') ?? [])
+  const { plan, cost } = await post(true);
+  for (const one of plan.items.filter(({ change }) => change === 'removed'))
     note(escapeLine(`delete  ${posix.join(wanted.path, one.path.slice(to.length))}`));
   note(`${wanted.path} in ${set} is replaced by that of ${dataTime(data, source)}; a directory loses its newer files.`);
-  if (plan)
-    note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
-  const changes = plan && plan.counts.added + plan.counts.changed + plan.counts.removed;
-  const setsAside = changes === undefined || changes > (plan?.differing?.count ?? 0);
+  note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
+  const changes = plan.counts.added + plan.counts.changed + plan.counts.removed;
+  const setsAside = changes > (plan.differing?.count ?? 0);
   note(`Everything else stays${setsAside ? `; the current data is kept as ${UNDO_POINT_TEXT}` : ''}.`);
   note('Tasks that use the data are stopped for this, and started again.');
   if (cost) note(escapeLine(describeCost([cost])));
-  printWarnings(
-    plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],
-  );
+  printWarnings(plan.warnings);
   // The peer gets only the path, so it cannot see the other files of a database in the snapshot.
   const inSnapshot = (await databasesAt([treeOf(source, data)], saved.path)).map((one) => ({
     ...one,
     isPartial: one.files.some((file) => !isBelow(file, saved.path)),
   }));
-  const databases = plan?.databases?.some(({ isPartial }) => isPartial) ? plan.databases : inSnapshot;
+  const databases = plan.databases?.some(({ isPartial }) => isPartial) ? plan.databases : inSnapshot;
   if (dryRun) return printWarnings(databaseWarnings(databases, WHOLE_FOLDER));
   if (!partOfDatabase) expectWholeDatabases(databases, WHOLE_FOLDER);
-  if (!mayDelete && plan?.counts.removed !== 0)
+  if (!mayDelete && plan.counts.removed !== 0)
     throw new TaskOrgError('refused', `nothing was changed: this would delete what was added to ${wanted.path} since`, {
       hint: 'add --delete, name a single file, or copy the folder to this machine with task-org offsite cp',
     });
   await confirm('Go on?', yes);
-  const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
-  const put = async () =>
-    json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive()));
-  const lastLine = report(plan ? await post(false) : ((await put()) as ReplacedData));
-  await awaitData(client, [{ set }], lastLine);
+  report(await post(false));
+  await awaitData(client, [{ set }]);
 }

@@ -9,7 +9,7 @@ import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { MAX_IMPORTED_SETS } from '#features/data/backup/core.ts';
 import type { ExportedData } from '#features/data/export/client.ts';
 
-// Decides what `offsite restore` does with whole tasks, without I/O.
+// Decides what a restore from a snapshot does with whole tasks, without I/O.
 
 export interface SavedTask {
   readonly spec: TaskSpec;

@@ -1,6 +1,5 @@
 import { ownerOf } from '#core/state/apply-data.ts';
-import { type ChunkId, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { partsOfDataSet } from '#model/backups.ts';
 import type { Command } from '#model/commands.ts';
 import { inBackup } from '#model/data-paths.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -12,7 +11,7 @@ import { expectStoppable, replaceData } from '#services/api/replace-data.ts';
 import { costOfPath } from '#services/api/restore-plan.ts';
 import type { ReplacedData } from '#services/api/schemas-data.ts';
 import type { SlotData } from '#services/api/views-data.ts';
-import { IMPORT_VERSION, importCommand, importRefusal, type StagedBackup } from '#features/data/backup/core.ts';
+import { importCommand, importRefusal, type StagedBackup } from '#features/data/backup/core.ts';
 import {
   graftOntoNewest,
   partsIn,
@@ -65,12 +64,11 @@ export async function switchData(
 
 /**
  * Replaces one file or folder of a data set by its version in a snapshot. The new backup is the task's newest one with that path
- * exchanged. `load` downloads the path, which it gets in its printable form, and returns the root of a snapshot that has it.
+ * exchanged. The client has put a snapshot of that path on this machine.
  */
 export async function replacePath(
   ctx: WriterContext,
-  { set, path, dryRun, partOfDatabase }: Omit<PathRequest, 'root'>,
-  load: (path: string) => Promise<{ readonly root: ChunkId }>,
+  { set, path, root, dryRun, partOfDatabase }: PathRequest,
   signal: AbortSignal,
 ): Promise<ReplacedPath> {
   const { paths } = ctx.blobs;
@@ -81,7 +79,7 @@ export async function replacePath(
   // This throws if the path is in none of the task's volumes.
   await partsIn(ctx, slot, signal, query.path);
   return await paths.writing(async () => {
-    const source = paths.of({ ...(await load(query.path)), holders: [] });
+    const source = paths.of({ ...ctx.blobs.foreign.snapshots.get(root), holders: [] });
     // The plan compares with the newest backup, so a preview first brings that up to date.
     const backupWarnings = dryRun ? await refreshNewest(ctx, slot) : [];
     let plan: PathPlan = await planOnNewest(ctx, slot, source, query, signal);
@@ -134,9 +132,7 @@ async function checkRestorable(
   const owners = slots.flatMap(({ task }) => task ?? []);
   const tasks = [...new Set([...owners, ...(stack === undefined ? [] : stackTasks(state, stack))])];
   expectStoppable(tasks);
-  const obstacle = clusterSupports(state, IMPORT_VERSION)
-    ? importRefusal(state, sets, false)?.reason
-    : 'some machines run an older release; upgrade them first';
+  const obstacle = importRefusal(state, sets, false)?.reason;
   if (obstacle !== undefined) throw new TaskOrgError('refused', `nothing was changed: ${obstacle}`);
   return { slots, tasks };
 }

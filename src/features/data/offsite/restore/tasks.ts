@@ -5,7 +5,7 @@ import type { ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
 import { bytes, note, print, printWarnings } from '#terminal/output.ts';
 import { type ProgressReporter, showProgress } from '#terminal/progress.ts';
-import { awaitData, costsOf, noteUnread, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { awaitData, costsOf, noteUnread, type RestoreOptions } from '#terminal/replaced-data.ts';
 import { verifyPresent } from '#terminal/verify-option.ts';
 import type { StackHistory } from '#features/data/backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '#features/data/export/client.ts';
@@ -36,18 +36,14 @@ export async function restoreTasks(
   const plan = await showPlan(client, source, request);
   if (request.dryRun) return;
   await confirm('Go on?', request.yes);
-  const { stack, report = printReplaced } = request;
+  const { stack, report } = request;
   let switched: ReplacedData = { items: [] };
-  let lastLine: string | undefined;
   try {
     await carryOut(client, source, request, features, plan, (done) => (switched = done));
   } finally {
-    lastLine = report(
-      switched,
-      stack !== undefined && switched.items.length > 0 ? await stackSets(client, stack) : undefined,
-    );
+    report(switched, stack !== undefined && switched.items.length > 0 ? await stackSets(client, stack) : undefined);
   }
-  await awaitData(client, plan.sets, lastLine);
+  await awaitData(client, plan.sets);
 }
 
 async function carryOut(
@@ -134,7 +130,9 @@ async function switchData(
 ): Promise<ReplacedData> {
   const transfer = createTransfer(client, source, undefined, progress);
   await transfer.prepare(contentsOf(plan.sets));
-  const sets = plan.sets.map(({ set, root, at }) => ({ set, root: chunkId(transfer.stagedRoot(root) ?? root), at }));
+  const sets = await Promise.all(
+    plan.sets.map(async ({ set, root, at }) => ({ set, root: chunkId(await transfer.stagedRoot(root)), at })),
+  );
   progress.step('copying the data to other machines, and switching to it');
   return await postSwitch(client, { sets, ...(stack !== undefined && { stack }) });
 }

@@ -45,7 +45,7 @@ function recordOf({ at, dataAt, tasks, sizeBytes, copiedBytes, gaps, problems }:
   };
 }
 
-/** Earlier releases restore the newest snapshot of any cluster, and an empty cluster has nothing to save. */
+/** An empty cluster has nothing to save, and its snapshot would be newer than the one that its owner wants to restore. */
 async function refuseIfEmpty(work: Work, newest: Listed | undefined): Promise<void> {
   const { job, repository } = work;
   if (!newest || clusterOf(newest, await repository.header(), parseRecoveryKey(job.recoveryKey)) === job.clusterId)

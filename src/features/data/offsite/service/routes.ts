@@ -1,7 +1,6 @@
 import { Type } from 'typebox';
 import { rotationMark } from '#core/state/key-rotations.ts';
 import { lastFullRotation } from '#model/data-keys.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { parseBytes } from '#model/human-units.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -17,7 +16,6 @@ import { statusOf } from '../core/status.ts';
 import {
   attemptOf,
   formerTargets,
-  OFFSITE_VERSION,
   type RunRequest,
   type Target,
   TargetName,
@@ -106,10 +104,6 @@ async function add(ctx: Context, body: AddBody): Promise<Added> {
   const added = { name, url, ...(endpoint !== undefined && { endpoint }), sealed, settings };
   // The test writes to the target, so whatever the cluster would refuse is refused first.
   expectOk(await driver.readCurrent(), about(name));
-  if (!clusterSupports(driver.peer.state(), OFFSITE_VERSION))
-    throw new TaskOrgError('refused', 'off-site backups need this release on every machine', {
-      hint: 'finish the upgrade; task-org node ls shows the releases',
-    });
   const refusal = additionRefusal(driver.peer.state(), added);
   if (refusal !== undefined)
     throw new TaskOrgError(

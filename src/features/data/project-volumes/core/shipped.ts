@@ -5,11 +5,11 @@ import { defineCommand, seedsOfFeatures } from '#core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { dataSetOf, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { monoMs } from '#model/ids.ts';
 import { CLOSED } from '#model/record-schemas.ts';
 import { specsInUse } from '#features/applications/rolling-updates/model.ts';
-import { SHIPPED_PREFIX, SHIPPED_VERSION, ShippedSeed, shippedSeeds } from '../model.ts';
+import { SHIPPED_PREFIX, ShippedSeed, shippedSeeds } from '../model.ts';
 
 // Shipped files stay while a record or a task names them. The commands that add such a record check that they are still there.
 
@@ -22,11 +22,13 @@ const RELEASED_AT_ONCE = 256;
 export const storedShippedSeeds = ({ dataSets }: ClusterState): string[] =>
   [...dataSets.keys()].filter((id) => id.startsWith(SHIPPED_PREFIX)).map((id) => partsOfDataSet(id).taskName);
 
+const SHIPPED_VERSION = 9;
+
 const seedsInUse = (state: ClusterState): Set<string> =>
   new Set([...seedsOfFeatures(state), ...shippedSeeds(specsInUse(state))]);
 
 export function shippedRefusal(state: ClusterState, seeds: readonly string[]): Refusal | undefined {
-  if (!clusterSupports(state, SHIPPED_VERSION)) return undefined;
+  if (!logHasReached(state, SHIPPED_VERSION)) return undefined;
   const missing = seeds.find((seed) => !state.dataSets.has(dataSetOf(seed, 0)));
   return missing === undefined
     ? undefined
@@ -49,7 +51,7 @@ export const releaseShipped = defineCommand({
 
 export const shippedController: LeaderController = {
   name: 'shipped-files',
-  isActive: (state) => state.dataSets.size > 0 && clusterSupports(state, SHIPPED_VERSION),
+  isActive: (state) => state.dataSets.size > 0,
   create: () => {
     /** By seed: from when it may be released. */
     let keptUntil = new Map<string, number>();

@@ -12,8 +12,6 @@ import { NAME_PATTERN } from '#model/task-spec.ts';
 
 // How a deployment moves volumes between tasks in the records. ../README.md has the safety argument.
 
-/** First records version in which a deployment can. */
-export const TRANSFER_VERSION = 9;
 /** Per deployment, so that the command stays within its size. */
 export const TRANSFER_LIMITS = { tasks: 32, volumes: LIMITS.volumesPerTask } as const;
 

@@ -16,7 +16,7 @@ async function locate(path: string): Promise<DeployedBind['source']> {
 
 /**
  * Tells the cluster that these read-only binds are about to be deployed, which ends the edits of any other folder. A local peer then
- * delivers the edits of each `path`. A peer of an earlier release has no such route.
+ * delivers the edits of each `path`. A peer of 0.8.0 has no such route.
  */
 export async function recordHomes(
   client: ApiClient,

@@ -15,7 +15,7 @@ import { AT_REST_VERSION as since } from '#core/state/resting-volumes.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
 import { type DataSetId, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { ChunkIdSchema, Closed, Str, Whole } from '#model/record-schemas.ts';
 import { changed, SetSchema } from './commands.ts';
@@ -25,7 +25,7 @@ import { changed, SetSchema } from './commands.ts';
 /** The volume, if it has the slot's data or can be restored to it, and a member could mount it at rest. */
 export function restingVolume(state: ClusterState, set: DataSetId): VolumeRecord | undefined {
   const volume = activeVolume(state, set) ?? reusableVolume(state, set);
-  return clusterSupports(state, since) && volume?.epochId === state.cluster?.epochId ? volume : undefined;
+  return logHasReached(state, since) && volume?.epochId === state.cluster?.epochId ? volume : undefined;
 }
 
 /** Whether the slot leaves its volume to that machine: it has no other, and is not being taken from one. */

@@ -18,7 +18,7 @@ import {
 import { OK, type Refusal, refused } from '#core/state/results.ts';
 import type { Change, ClusterState } from '#core/state/types.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, Null, Str, Whole } from '#model/record-schemas.ts';
@@ -84,7 +84,7 @@ export const createVolume = defineCommand({
     if (before !== undefined && parent === undefined && holdsOnlyBackups(state, set, before)) discardVolume(c, set);
     const inherited = parent === undefined ? {} : { parent, ...(before?.active && { active: before.active }) };
     // The copy of `parent` keeps its header, and refuses a primary of an earlier term.
-    const term = parent !== undefined && clusterSupports(state, 12) ? (before?.term ?? 0) + 1 : 1;
+    const term = parent !== undefined && logHasReached(state, 12) ? (before?.term ?? 0) + 1 : 1;
     const first = { term, revision: 1, primary: by, inSync: [by], stale: [], checkpoint: 0 };
     replicatedVolumes.put(c, set, { id, mountId, epochId: epochIdIn(state), ...first, ...inherited });
     return OK;
@@ -107,7 +107,7 @@ export const openVolume = defineCommand({
     if ((assignedTo(state, set) ?? (continues ? by : undefined)) !== by) return notHere(set);
     if (volume.epochId !== epochIdIn(state)) return changed(set);
     const inSync = volume.inSync.filter((node) => node === by || !drop.includes(node));
-    const reason = clusterSupports(state, 11) ? MACHINE_AWAY : 'its machine was lost';
+    const reason = logHasReached(state, 11) ? MACHINE_AWAY : 'its machine was lost';
     const { atRest: _atRest, ...forReplica } = volume;
     putMembers(
       c,
@@ -143,7 +143,7 @@ export const changeMembers = defineCommand({
   },
 });
 
-/** A member has found its own copy damaged. Under 0.3.0 the set may become empty; the task then waits for an operator. */
+/** A member has found its own copy damaged. An entry of 0.3.0 may leave no member; the task then waits for an operator. */
 export const withdrawCopy = defineCommand({
   name: 'replication.withdraw',
   schema: Closed({ set: SetSchema, id: RandomIdSchema, revision: Whole(1), reason: Str(512) }),
@@ -151,7 +151,7 @@ export const withdrawCopy = defineCommand({
     const volume = replicatedVolumes.get(c.state, set);
     if (volume?.id !== id || volume.revision !== revision) return changed(set);
     // Before that version only the slot's holder may.
-    if (assignedTo(c.state, set) !== c.by && !clusterSupports(c.state, DAMAGE_VERSION)) return notHere(set);
+    if (assignedTo(c.state, set) !== c.by && !logHasReached(c.state, DAMAGE_VERSION)) return notHere(set);
     const others = volume.inSync.filter((node) => node !== c.by);
     putMembers(c, set, volume, others, reason);
     return OK;

@@ -172,7 +172,7 @@ function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolea
 
 function greet(
   state: CopyState,
-  { term, isExtended, recoversFrom }: Extract<ToCopy, { type: 'hello' }>,
+  { term, recoversFrom }: Extract<ToCopy, { type: 'hello' }>,
   effects: CopyEffect[],
 ): boolean {
   const { header, marks } = state;
@@ -182,7 +182,7 @@ function greet(
     const { period, checkpoint, confirmed, bookmark } = header;
     const changed = marksSince(marks, Math.min(checkpoint, recoversFrom ?? checkpoint));
     const isSurvivor = recoversFrom !== undefined && !state.hasCrashed;
-    const additions = { ...(isExtended && { isExtended, bookmark }), ...(isSurvivor && { isSurvivor }) };
+    const additions = { bookmark, ...(isSurvivor && { isSurvivor }) };
     effects.push({ type: 'reply', message: { type: 'state', period, checkpoint, confirmed, changed, ...additions } });
   }
   return term === header.term;

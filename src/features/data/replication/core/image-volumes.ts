@@ -7,7 +7,7 @@ import { jobOf } from '#core/state/preemption.ts';
 import { replicationRefusal } from '#core/state/replication-refusal.ts';
 import { OK, refused } from '#core/state/results.ts';
 import type { ClusterState } from '#core/state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { Closed, TaskIdSchema } from '#model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
@@ -27,7 +27,7 @@ export const awaitsImageVolumes = (state: ClusterState, { id, spec, specVersion,
   ownDataVolumes(spec).length === 0 &&
   !(spec.noBackup || spec.volumesOnly) &&
   mayOwnLastingData(spec) &&
-  clusterSupports(state, PROTECTION_VERSION) &&
+  logHasReached(state, PROTECTION_VERSION) &&
   jobOf(state, id) === undefined;
 
 /** No replica has run yet, so the slots begin again as those of a new task with data. It is no revision that a rollback could undo. */

@@ -68,8 +68,6 @@ export type ToCopy =
   | {
       readonly type: 'hello';
       readonly term: number;
-      /** The primary knows bookmarks and writes with checksums, which 0.6.0 does not. A copy that does too says so in its report. */
-      readonly isExtended?: boolean;
       /** The checkpoint of a primary that is recovering from a crash. 0.8.0 ignores it. */
       readonly recoversFrom?: Period | undefined;
     }
@@ -77,7 +75,7 @@ export type ToCopy =
   | { readonly type: 'marks'; readonly marks: readonly ExtentMark[] }
   /** `period` is 0 in a resync, whose extents are marked already. */
   | ({ readonly type: 'write'; readonly period: Period } & Write)
-  /** The periods are 0 for a copy that is still being resynced. The bookmark, or its absence, replaces the copy's. 0.3.0 sends `confirmed` as 0. */
+  /** The periods are 0 for a copy that is still being resynced. The bookmark, or its absence, replaces the copy's. */
   | {
       readonly type: 'flush';
       readonly period: Period;
@@ -90,7 +88,7 @@ export type ToCopy =
   | { readonly type: 'digest'; readonly piece: number }
   | { readonly type: 'read'; readonly piece: number };
 
-/** Answers `hello`. 0.3.0 sends `period` and `confirmed` as 0. */
+/** Answers `hello`. */
 export interface CopyReport {
   readonly type: 'state';
   readonly period: Period;
@@ -100,7 +98,6 @@ export interface CopyReport {
   readonly changed: readonly ExtentMark[];
   /** Only in answer to `recoversFrom`: the copy has not crashed since it was last in sync. */
   readonly isSurvivor?: true;
-  readonly isExtended?: boolean;
   readonly bookmark?: Bookmark | undefined;
 }
 

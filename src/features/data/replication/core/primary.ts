@@ -187,7 +187,7 @@ function sendHello({ state, effects }: Step, link: Link): void {
   effects.push({
     type: 'send',
     node: link.node,
-    message: { type: 'hello', term: state.term, isExtended: true, recoversFrom },
+    message: { type: 'hello', term: state.term, recoversFrom },
   });
 }
 

@@ -20,7 +20,6 @@ import {
 } from '#model/task-replication.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf } from '#services/api/context.ts';
-import { expectReplicationSupported } from '#services/api/default-replication.ts';
 import { withDefaultRetention } from '#services/api/default-retention.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '#services/api/openapi.ts';
 import { SpacePlan } from '#services/api/schemas-data.ts';
@@ -111,9 +110,8 @@ function convertedSpec(ctx: ApiContext, before: TaskSpec, body: unknown): TaskSp
     const isStored = clusterSupports(state, PROTECTION_VERSION);
     return { ...spec, ...(isStored && { noReplication: true }), ...(noBackup && { noBackup }) };
   }
-  expectReplicationSupported(state);
   const backup = { ...DEFAULT_BACKUP, everyMs: REPLICATED_BACKUP_EVERY_MS };
-  const backedUp = spec.backup === undefined ? withDefaultRetention(state, { ...spec, backup }, {}) : spec;
+  const backedUp = spec.backup === undefined ? withDefaultRetention({ ...spec, backup }, {}) : spec;
   const replicated: TaskSpec = { ...backedUp, replication, onPartition: 'stop' };
   throwIssues(spec, replicationIssues(replicated));
   return replicated;

@@ -1,7 +1,6 @@
 import { Type } from 'typebox';
 import { groupOwner } from '#core/state/groups.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
-import { expectReplicationSupported } from '#services/api/default-replication.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { DEFAULT_REPLICATION, ReplicationPolicy } from '#model/task-replication.ts';
@@ -33,7 +32,6 @@ export function volumeRoutes(app: Routes, api: ApiContext, running: () => Promis
       { params: TaskParam, body: PrepareBody },
     ),
     async ({ params, body: { to, sizeBytes } }) => {
-      expectReplicationSupported(api.driver.peer.state());
       const policy = to === 'none' ? null : { ...DEFAULT_REPLICATION, ...(sizeBytes !== undefined && { sizeBytes }) };
       for (const { set, node } of assignedSlots(api, params.task))
         await (await running()).ask(node, 'volumes.prepare', { set, policy });

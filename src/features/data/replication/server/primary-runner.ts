@@ -40,8 +40,6 @@ export interface PrimaryHandlers {
 interface Connection {
   readonly end: AbortController;
   stream: FrameStream | undefined;
-  /** The copy takes the checksums of writes, which saves it a fifth of its processor time. */
-  isExtended?: boolean;
   /** Pieces that are uncertain here, and that match their checksums there. */
   readonly verified: Set<number>;
 }
@@ -314,10 +312,9 @@ export class PrimaryRunner {
   }
 
   #send(node: NodeId, message: ToCopy): void {
-    const { stream, isExtended } = this.#connections.get(node) ?? {};
+    const stream = this.#connections.get(node)?.stream;
     if (stream === undefined) return;
-    const isPlain = message.type === 'write' && !message.isPiece && !isExtended;
-    const frame = encodeToCopy(isPlain ? { ...message, checksums: undefined } : message);
+    const frame = encodeToCopy(message);
     if (ACKNOWLEDGES_EARLY) setTimeout(() => stream.send(frame), EARLY_ACK_DELAY_MS);
     else stream.send(frame, message.type === 'write');
   }
@@ -358,7 +355,6 @@ export class PrimaryRunner {
         const message = decodeFromCopy(body);
         // After a failure the agent on the other side is asked again, and tells why.
         if (known === undefined && message.type === 'flushed' && 'port' in offer.route) this.#offers.set(node, offer);
-        if (message.type === 'state') connection.isExtended = message.isExtended === true;
         this.#onReply(node, connection, message);
         return true;
       });

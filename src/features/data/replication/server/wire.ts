@@ -1,22 +1,15 @@
 import { TaskOrgError } from '#model/errors.ts';
 import { assertNever } from '#model/ids.ts';
 import { MAX_VOLUME_BYTES } from '#model/task-replication.ts';
-import {
-  BLOCK_BYTES,
-  type Bookmark,
-  type CopyReport,
-  type ExtentMark,
-  type FromCopy,
-  GEOMETRY,
-  type ToCopy,
-} from '../core/messages.ts';
+import { BLOCK_BYTES, type Bookmark, type ExtentMark, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
 
 // The replication stream, version 1. A frame (`model/framing.ts`) holds a type byte, three numbers as little-endian doubles, and a
-// payload. A list of marks is pairs of such numbers. 0.3.0 ignores the numbers that it does not use, and is never sent `set-aside`.
-// 0.6.0 ignores the third number of `hello` and the payload of `flush`, and is sent neither `checkedWrite` nor `extendedState`.
+// payload. A list of marks is pairs of such numbers.
 // 0.8.0 ignores the payload of `hello`, and sends none, so it never gets `survivorState`.
 
 export const WIRE_VERSION = 1;
+/** Without it, a copy of 0.8.0 answers `hello` in a form that lacks its bookmark. */
+const HELLO_FLAGS = 1;
 export const LENGTH_BYTES = 4;
 const HEAD_BYTES = 25;
 const MARK_BYTES = 16;
@@ -39,7 +32,7 @@ const TO_COPY = {
   setAside: 9,
   checkedWrite: 10,
 } as const;
-const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68, extendedState: 69, survivorState: 70 } as const;
+const FROM_COPY = { flushed: 66, digest: 67, data: 68, state: 69, survivorState: 70 } as const;
 
 function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array, trailer?: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(LENGTH_BYTES + HEAD_BYTES + (payload?.length ?? 0) + (trailer?.length ?? 0));
@@ -69,7 +62,7 @@ export function encodeToCopy(message: ToCopy): Buffer {
     case 'hello':
       return frameOf(
         TO_COPY.hello,
-        [message.term, WIRE_VERSION, Number(message.isExtended === true)],
+        [message.term, WIRE_VERSION, HELLO_FLAGS],
         markBytes(message.recoversFrom === undefined ? [] : [[0, message.recoversFrom]]),
       );
     case 'marks':
@@ -96,18 +89,13 @@ export function encodeToCopy(message: ToCopy): Buffer {
   }
 }
 
-function frameTypeOf({ isExtended, isSurvivor }: CopyReport): number {
-  if (!isExtended) return FROM_COPY.state;
-  return isSurvivor ? FROM_COPY.survivorState : FROM_COPY.extendedState;
-}
-
 export function encodeFromCopy(message: FromCopy): Buffer {
   switch (message.type) {
     case 'state':
       return frameOf(
-        frameTypeOf(message),
+        message.isSurvivor ? FROM_COPY.survivorState : FROM_COPY.state,
         [message.checkpoint, message.period, message.confirmed],
-        message.isExtended ? bookmarkBytes(message.bookmark) : undefined,
+        bookmarkBytes(message.bookmark),
         markBytes(message.changed),
       );
     case 'flushed':
@@ -158,7 +146,7 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
   switch (type) {
     case TO_COPY.hello:
       check(b === WIRE_VERSION, `version ${b}`);
-      return { type: 'hello', term: a, isExtended: c > 0, recoversFrom: marksIn(payload)[0]?.[1] };
+      return { type: 'hello', term: a, recoversFrom: marksIn(payload)[0]?.[1] };
     case TO_COPY.marks:
       return { type: 'marks', marks: marksIn(payload) };
     case TO_COPY.write:
@@ -201,21 +189,10 @@ export function decodeFromCopy(body: Uint8Array): FromCopy {
   const { type, a, b, c, payload } = split(body);
   switch (type) {
     case FROM_COPY.state:
-      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed: marksIn(payload) };
-    case FROM_COPY.extendedState:
     case FROM_COPY.survivorState: {
       const [bookmark, changed] = [bookmarkIn(payload), marksIn(payload.subarray(MARK_BYTES))];
       const survival = type === FROM_COPY.survivorState && ({ isSurvivor: true } as const);
-      return {
-        type: 'state',
-        checkpoint: a,
-        period: b,
-        confirmed: c,
-        changed,
-        isExtended: true,
-        bookmark,
-        ...survival,
-      };
+      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed, bookmark, ...survival };
     }
     case FROM_COPY.flushed:
       return { type: 'flushed', count: a };

@@ -1,8 +1,7 @@
 import { ownerOf } from '#core/state/apply-data.ts';
 import { peerName } from '#core/state/peer-name.ts';
-import { DAMAGE_VERSION, type VolumeDamage, type VolumeRecord } from '#core/state/replicated-volumes.ts';
+import type { VolumeDamage, VolumeRecord } from '#core/state/replicated-volumes.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { printable } from '#model/file-names.ts';
 import { shortId } from '#model/terminal-text.ts';
 import { DATA_NAME, type DamageView, dataRootOf, type MountView } from '../server/control.ts';
@@ -64,12 +63,12 @@ async function damageOf(
 }
 
 export function createDamageReporter(ctx: ReplicationContext): (mount: MountView, volume: VolumeRecord) => void {
-  const { driver, mounter, log } = ctx;
+  const { mounter, log } = ctx;
   /** By data set: the finding that was reported last, or is being reported. */
   const reported = new Map<DataSetId, { readonly key: string; isBusy: boolean }>();
   return ({ set, term, damage: found }, volume) => {
     const last = reported.get(set);
-    if (found === undefined || last?.isBusy || !clusterSupports(driver.peer.state(), DAMAGE_VERSION)) return;
+    if (found === undefined || last?.isBusy) return;
     const isIntact = found.lost === undefined && found.suspects.length === 0;
     const key = JSON.stringify([term, found]);
     if (isIntact && volume.damage === undefined) reported.delete(set);

@@ -74,7 +74,6 @@ export async function fsyncCostWarnings(deps: Dependencies, specs: readonly Task
       : transport.request(from, METHOD_SLOWEST, new Uint8Array(0), { timeoutMs: ASK_MS }));
     return readSlowest(answer).map((path) => ({ ...path, from }));
   };
-  // A machine of an earlier release does not answer.
   const paths = await Promise.all(holders.map((node) => ask(node).catch(() => [])));
   const [slowest] = paths.flat().sort((a, b) => b.ms - a.ms);
   if (slowest === undefined) return [];

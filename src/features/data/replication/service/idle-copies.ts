@@ -1,8 +1,7 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { DAMAGE_VERSION, replicatedVolumes } from '#core/state/replicated-volumes.ts';
+import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { copyDir } from '../server/copy-layout.ts';
 import type { ReplicationContext } from './context.ts';
 
@@ -24,7 +23,6 @@ export function createIdleCopyCheck(ctx: ReplicationContext): () => Promise<void
     const state = driver.peer.state();
     const before = checked;
     checked = new Map();
-    if (!clusterSupports(state, DAMAGE_VERSION)) return;
     for (const [key, volume] of [...replicatedVolumes.all(state)]) {
       const set = key as DataSetId;
       const { id, checkpoint } = volume;

@@ -4,14 +4,12 @@ import { join } from 'node:path';
 import { ownerOf } from '#core/state/apply-data.ts';
 import {
   activeVolume,
-  DAMAGE_VERSION,
   discardedVolumes,
   replicatedVolumes,
   type VolumeRecord,
 } from '#core/state/replicated-volumes.ts';
 import { isTrashedVolume } from '#core/state/trash.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { TaskOrgError } from '#model/errors.ts';
 import { DEFAULT_REPLICATION } from '#model/task-replication.ts';
 import { BLOCK_BYTES } from '../core/messages.ts';
@@ -112,7 +110,7 @@ export class Leftovers {
     const { copies } = ownerOf(view.state, set)?.task.spec.replication ?? DEFAULT_REPLICATION;
     if (active === undefined || epochId !== view.state.cluster?.epochId || inSync.includes(this.#ctx.driver.peer.self))
       return false;
-    if (damage !== undefined || !clusterSupports(view.state, DAMAGE_VERSION)) return false;
+    if (damage !== undefined) return false;
     return inSync.filter((node) => view.isAlive(node)).length >= copies;
   }
 

@@ -4,15 +4,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { hasQueuedStarts } from '#core/starts/start-times.ts';
 import type { CommandDescriptor } from '#core/state/types.ts';
 import { peerName } from '#core/state/peer-name.ts';
-import {
-  DAMAGE_VERSION,
-  replicatedVolumes,
-  type VolumeDamage,
-  type VolumeRecord,
-} from '#core/state/replicated-volumes.ts';
+import { replicatedVolumes, type VolumeDamage, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import { pollUntil, retry } from '#driver/retry.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { ReplicationPolicy } from '#model/task-replication.ts';
 import { unlessAborted } from '#model/unless-aborted.ts';
@@ -135,7 +129,7 @@ export class Mounter {
     log.error({ set, id, damage: reason }, "this machine's copy of a replicated volume is damaged");
     if (inSync.length > 1)
       await this.commit(set, withdrawCopy, { set, id, revision, reason }, (now) => now?.revision !== revision);
-    else if (clusterSupports(driver.peer.state(), DAMAGE_VERSION)) {
+    else {
       const where = `its last copy, on ${peerName(driver.peer.state(), self)}, cannot be used`;
       await this.reportDamage(set, volume, { reason: `${where}: ${reason}`.slice(0, 480) });
     }

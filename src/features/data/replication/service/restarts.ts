@@ -1,8 +1,7 @@
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
 import { ownerOf } from '#core/state/apply-data.ts';
-import { DAMAGE_VERSION, replicatedVolumes, type VolumeRecord } from '#core/state/replicated-volumes.ts';
+import { replicatedVolumes, type VolumeRecord } from '#core/state/replicated-volumes.ts';
 import type { DataSetId } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { TaskId } from '#model/ids.ts';
 import type { VolumeStatus } from '#model/volume-status.ts';
 import { assignedTo, noteRestart } from '../core/commands.ts';
@@ -79,8 +78,7 @@ export class Restarts {
       log.error({ set, cause }, 'a replicated volume has stopped working; its task is restarted');
       // A process that waits for a flush cannot be killed.
       if (mount.fault === 'sync-failed') this.#ctx.link.send('close', { mountId: mount.mountId, force: true });
-      if (clusterSupports(state, DAMAGE_VERSION))
-        void driver.propose(noteRestart.create({ by: self, at: clock.wall() }, { set, cause }));
+      void driver.propose(noteRestart.create({ by: self, at: clock.wall() }, { set, cause }));
     }
   }
 

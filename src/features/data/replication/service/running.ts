@@ -1,9 +1,7 @@
 import { parseReplicaId } from '#core/reconcile/replica-id.ts';
 import type { ReplicaId } from '#core/reconcile/types.ts';
-import { REMOTE_COPY_VERSION } from '#core/state/adoptions.ts';
 import { activeVolume } from '#core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import type { VolumeStatus } from '#model/volume-status.ts';
@@ -94,10 +92,8 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       proposing.delete(set);
     },
     offer: async ({ node, ...grant }) => {
-      const size = clusterSupports(driver.peer.state(), REMOTE_COPY_VERSION) && {
-        sizeBytes: await allocatedBytes(deps.dataDir, grant.id),
-      };
-      const offer = await ask(ctx, node, 'volumes.offer', { ...grant, ...size });
+      const sizeBytes = await allocatedBytes(deps.dataDir, grant.id);
+      const offer = await ask(ctx, node, 'volumes.offer', { ...grant, sizeBytes });
       const connection = (await fast.connect(node, offer)) ?? (await fast.openStream(node));
       return { key: offer.key, route: await routeFor(connection, link.take) };
     },

@@ -144,8 +144,8 @@ export async function restoreFromCluster(client: ApiClient, names: Names, given:
     throw invalid('a task takes either --at or one backup id');
   if (atMs !== undefined) await requireOldEnough(client, history, atMs);
   const { restoreTask, restoreStack } = await loadBackupRestores();
-  const choice = { ids, atMs, timeOf: completedAt, mixesTimes: flags.mixTimes };
+  const choice = { ids, atMs, mixesTimes: flags.mixTimes };
   if (kind === 'stack') await restoreStack(client, name, choice, optionsOf(flags));
-  else await restoreTask(client, name, atMs === undefined ? ids[0] : { atMs, timeOf: completedAt }, optionsOf(flags));
+  else await restoreTask(client, name, atMs === undefined ? ids.join() : { atMs }, optionsOf(flags));
   if (!flags.dryRun) await untilRunning(client, history);
 }

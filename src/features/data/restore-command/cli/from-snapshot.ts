@@ -87,3 +87,18 @@ export async function restoreFromSnapshot(
     if (!flags.dryRun) await untilRunning(client, subject);
   });
 }
+
+/** Switches the data of all of these tasks, or of none. */
+export async function restoreTasksFromSnapshot(
+  client: ApiClient,
+  names: readonly string[],
+  flags: Flags,
+  loadRestores: () => Promise<FeatureRestores>,
+): Promise<void> {
+  await withSnapshot(client, names.join(' '), flags, async (source) => {
+    const { restoreTasks } = await loadSnapshotRestores();
+    await restoreTasks(client, source, { ...flags, names, ...optionsOf(flags) }, await loadRestores());
+    if (flags.dryRun) return;
+    for (const name of names) await untilRunning(client, { kind: 'task', name });
+  });
+}

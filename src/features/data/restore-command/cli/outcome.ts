@@ -2,7 +2,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { ApiClient } from '#client/api-client.ts';
 import { getWithRetry } from '#client/wait.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import { restoreCommandLine } from '#model/restore-command.ts';
 import { quoteWord } from '#model/shell-words.ts';
 import type { TaskView } from '#services/api/schemas.ts';
 import { type Listing, note, printWarnings } from '#terminal/output.ts';
@@ -22,10 +21,9 @@ export const optionsOf = ({ yes, dryRun, verify }: Flags): RestoreOptions => ({
   verify,
   report: ({ items, warnings = [] }, stack) => {
     printWarnings(warnings);
-    const undo = undoCommand(items, stack, restoreCommandLine);
+    const undo = undoCommand(items, stack);
     if (undo !== undefined) note(`To undo it, go back to the ${stateBefore(warnings)}: ${undo}`);
     else if (items.length > 0) note('No other data was set aside, so there is nothing to undo.');
-    return undefined;
   },
 });
 

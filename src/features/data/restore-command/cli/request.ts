@@ -79,6 +79,16 @@ export function readRequest(name: string | undefined, typed: string | undefined,
   return { kind: 'whole', names: undefined, isOffsite };
 }
 
+/** Only a snapshot restores several tasks at once. Throws invalid_input. */
+export function checkSeveralTasks(names: readonly string[], flags: Flags): void {
+  const requests = names.map((name) => readRequest(name, name, flags));
+  if (!requests.every((one) => one.kind === 'whole' && one.isOffsite))
+    throw invalid(
+      'give one task, stack or TASK:PATH',
+      'several whole tasks can be restored at once with --offsite or --from',
+    );
+}
+
 /** Of those that exist, the one that is meant. Throws invalid_input if there are both. */
 export function subjectOf({ task, stack }: Partial<Record<keyof Names, string | undefined>>): Subject | undefined {
   if (task !== undefined && stack !== undefined)

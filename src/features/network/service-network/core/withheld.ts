@@ -6,7 +6,6 @@ import { Closed, Str } from '#model/record-schemas.ts';
 import { isolationId, withIsolatedNetworking } from '#model/task-isolation.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 
-export const WITHHELD_VERSION = 11;
 /**
  * By floating address, domain name or `isolationId`: the cluster that a restore left it to. That cluster's own id marks the restore
  * itself.

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '#client/api-client.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { BackupView } from '#services/api/schemas-data.ts';
 import { clientAction, examples } from '#terminal/command.ts';
 import { note } from '#terminal/output.ts';
@@ -24,22 +24,11 @@ interface BackupResult {
   readonly warnings?: readonly string[];
 }
 
-async function requestBackup(client: ApiClient, task: string, memory: boolean): Promise<BackupResult> {
-  const path = `/v1/tasks/${encodeURIComponent(task)}/backup?memory=${memory}`;
-  try {
-    return await client.json<BackupResult>('POST', `${path}&pin=true`);
-  } catch (error) {
-    // A 0.1.0 peer rejects the parameter.
-    if (toTaskOrgError(error).code !== 'invalid_input') throw error;
-    const { items } = await client.json<BackupResult>('POST', path);
-    return { items, warnings: ['this backup will expire: upgrade the peer to keep manual backups'] };
-  }
-}
-
 export async function backUpNow(client: ApiClient, tasks: readonly string[], memory: boolean): Promise<void> {
   const taken: BackupView[] = [];
   for (const task of tasks) {
-    const { items, warnings = [] } = await requestBackup(client, task, memory);
+    const path = `/v1/tasks/${encodeURIComponent(task)}/backup?memory=${memory}&pin=true`;
+    const { items, warnings = [] } = await client.json<BackupResult>('POST', path);
     for (const b of items) printBackup(b);
     // Each says that a backup will expire, although it was asked to stay.
     for (const warning of warnings) note(`warning: ${warning}`);

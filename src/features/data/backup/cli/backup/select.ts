@@ -33,19 +33,9 @@ export function backupById({ id, kept }: History, text: string | undefined): Bac
 export const describeBackup = (backup: BackupView): string =>
   `${backup.kind} ${shortId(backup.id)} of ${formatTime(completedAt(backup))} (${age(completedAt(backup))})`;
 
-export interface Moment {
-  readonly atMs: number;
-  /** The time of a backup that is compared. By default its start. */
-  readonly timeOf?: typeof completedAt;
-}
-
-/** The latest backup at or before `atMs`. A branch is chosen only by the exact time that is listed for it. */
-export function backupAt(
-  { id, kept }: History,
-  atMs: number,
-  timeOf: Moment['timeOf'] = (backup) => backup.at,
-): BackupView {
-  const found = snapshotAt(kept, atMs, timeOf);
+/** The latest backup that was completed by `atMs`. A branch is chosen only by the exact time that is listed for it. */
+export function backupAt({ id, kept }: History, atMs: number): BackupView {
+  const found = snapshotAt(kept, atMs, completedAt);
   if (found !== undefined) return found;
   const [oldest] = kept.filter((b) => b.kind !== 'branch').sort((a, b) => a.at - b.at);
   const known = oldest === undefined ? '' : `; the oldest is from ${formatTime(completedAt(oldest))}`;

@@ -4,11 +4,11 @@ import type { BackupView, ReplacedData } from '#services/api/schemas-data.ts';
 import { confirm } from '#terminal/confirm.ts';
 import type { NodeView } from '#services/api/schemas.ts';
 import { bytes, type Listing, note, print, shortId } from '#terminal/output.ts';
-import { awaitData, noteCost, printReplaced, type RestoreOptions } from '#terminal/replaced-data.ts';
+import { awaitData, noteCost, type RestoreOptions } from '#terminal/replaced-data.ts';
 import type { StackBackup, StackHistory } from '#features/data/backup/schemas.ts';
 import { UNDO_POINT_TEXT } from '#model/undo-points.ts';
 import { describeMoments, instantAt } from './instants.ts';
-import { backupAt, backupById, describeBackup, type Moment } from './select.ts';
+import { backupAt, backupById, describeBackup } from './select.ts';
 
 // Backs up and restores all data of a stack.
 
@@ -51,7 +51,6 @@ export function chooseBackups(
   sets: StackHistory['items'],
   ids: readonly string[],
   atMs: number | undefined,
-  timeOf?: Moment['timeOf'],
   instant?: readonly string[],
 ): BackupView[] {
   const named = ids.flatMap((id) => {
@@ -77,7 +76,7 @@ export function chooseBackups(
       throw new TaskOrgError('invalid_input', `several backups of ${set.id} are given; choose one`);
     if (own !== undefined) return own;
     if (instant !== undefined) return backupById(set, instant[i]);
-    if (atMs !== undefined) return backupAt(set, atMs, timeOf);
+    if (atMs !== undefined) return backupAt(set, atMs);
     if (ids.length === 0) return backupById(set, undefined);
     throw new TaskOrgError('invalid_input', `none of the ids is a backup of ${set.id}`, {
       hint: 'add one of its ids, or --at for the data sets without one',
@@ -85,7 +84,7 @@ export function chooseBackups(
   });
 }
 
-interface StackChoice extends Pick<Moment, 'timeOf'> {
+interface StackChoice {
   readonly ids: readonly string[];
   readonly atMs: number | undefined;
   /** Each data set takes its own last backup up to `atMs`, even if the stack has a common instant. */
@@ -95,13 +94,13 @@ interface StackChoice extends Pick<Moment, 'timeOf'> {
 export async function restoreStack(
   client: ApiClient,
   stack: string,
-  { ids, atMs, timeOf, mixesTimes }: StackChoice,
-  { yes, dryRun, verify, report = printReplaced }: RestoreOptions,
+  { ids, atMs, mixesTimes }: StackChoice,
+  { yes, dryRun, verify, report }: RestoreOptions,
 ): Promise<void> {
   const history = await client.get<StackHistory>(route(stack, 'backups'));
   const { items, running, warnings } = history;
   const instant = atMs === undefined || mixesTimes ? undefined : instantAt(history, atMs);
-  const chosen = chooseBackups(items, ids, atMs, timeOf, instant?.backups);
+  const chosen = chooseBackups(items, ids, atMs, instant?.backups);
   for (const one of chosen) note(`${one.set} continues from ${describeBackup(one)}.`);
   for (const line of describeMoments(history, chosen, atMs, `task-org restore --stack ${stack}`)) note(line);
   for (const warning of warnings) note(`warning: ${warning}`);
@@ -112,6 +111,6 @@ export async function restoreStack(
   await confirm('Go on?', yes);
   const backups = chosen.map(({ set, id }) => ({ set, backup: id }));
   const done = await client.json<ReplacedData>('POST', route(stack, 'restore'), { backups });
-  const lastLine = report(done, { name: stack, sets: items.map(({ id }) => id) });
-  await awaitData(client, done.items, lastLine);
+  report(done, { name: stack, sets: items.map(({ id }) => id) });
+  await awaitData(client, done.items);
 }

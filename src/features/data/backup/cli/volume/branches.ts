@@ -10,9 +10,7 @@ import { clientAction, examples, formatOption, listOptions } from '#terminal/com
 import { confirm } from '#terminal/confirm.ts';
 import { bytes, type Column, type ListOptions, note, print, printList, shortId } from '#terminal/output.ts';
 import { noteDeletedData } from '#terminal/trash-note.ts';
-import { verifyOption } from '#terminal/verify-option.ts';
 import { backupColumns, listBackups, listVolumes } from '../backup/ls.ts';
-import { restoreFrom } from '../backup/restore.ts';
 
 const MARKS = { added: '+', removed: '-', changed: '~' } as const;
 
@@ -70,16 +68,6 @@ export function branchCommands(volume: Command): void {
       print(options.format === 'json' ? line : `${MARKS[change]} ${file}  ${size}`);
     }
   });
-
-  const promote = volume
-    .command('promote <task> <branch>', { hidden: true })
-    .description('restore a task from a branch; its current data is kept as an undo point')
-    .addOption(verifyOption())
-    .option('-y, --yes', 'do not ask');
-  promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
-  clientAction(promote, (client, task: string, branch: string, options: { yes?: boolean; verify?: boolean }) =>
-    restoreFrom(client, task, branch, options),
-  );
 
   const discard = volume
     .command('discard <task> <branch...>')
