@@ -25,7 +25,7 @@ process.stdout.write(`wrote ${FROZEN_FILE}\n`);
 
 if (existsSync(`${DIRECTORY}/${file}`)) process.stdout.write(`records version ${RECORDS_VERSION} is frozen already\n`);
 else {
-  const source = frozenSource(RECORDS_VERSION, currentSchemas(), RELEASED.get(RECORDS_VERSION - 1)?.());
+  const source = frozenSource(RECORDS_VERSION, currentSchemas());
   writeFileSync(`${DIRECTORY}/${file}`, source);
   appendFileSync(`${DIRECTORY}/SHA256SUMS`, `${createHash('sha256').update(source).digest('hex')}  ${file}\n`);
   process.stdout.write(`wrote ${DIRECTORY}/${file}; add it to RELEASED in ${DIRECTORY}/commands.ts\n`);

@@ -39,18 +39,8 @@ export function currentSchemas(): SchemaSet {
 /** Parts of at least this many characters are written once, however often they occur. */
 const SHARED_LENGTH = 400;
 
-/**
- * The source of a frozen file: a function, so that a peer builds the schemas only when it needs them. With `previous`, those of the
- * version before, it lists only what differs. Nothing is ever removed.
- */
-export function frozenSource(version: number, all: SchemaSet, previous?: SchemaSet): string {
-  const schemas = Object.fromEntries(
-    Object.entries(all).map(([section, entries]) => {
-      const before = previous?.[section as keyof SchemaSet];
-      const changed = Object.entries(entries).filter(([name, one]) => !isDeepStrictEqual(one, before?.[name]));
-      return [section, Object.fromEntries(changed)];
-    }),
-  );
+/** The source of a frozen file: a function, so that a peer builds the schemas only when it needs them. */
+export function frozenSource(version: number, schemas: SchemaSet): string {
   const uses = new Map<string, number>();
   const count = (value: unknown): void => {
     if (typeof value !== 'object' || value === null) return;
@@ -78,18 +68,15 @@ export function frozenSource(version: number, all: SchemaSet, previous?: SchemaS
   };
   const sections = Object.entries(schemas).flatMap(([section, entries]) => [
     `    ${section}: {`,
-    ...(previous ? [`      ...previous.${section},`] : []),
     ...Object.entries(entries).map(([name, schema]) => `      ${JSON.stringify(name)}: ${print(schema)},`),
     '    },',
   ]);
   return [
     `// The schemas of records version ${version}, written by \`npm run freeze\`. Never edit this file.`,
     "import type { SchemaSet } from './schema-set.ts';",
-    ...(previous ? [`import { version${version - 1} } from './v${version - 1}.ts';`] : []),
     '',
     '// biome-ignore format: generated',
     `export function version${version}(): SchemaSet {`,
-    ...(previous ? [`  const previous = version${version - 1}();`] : []),
     ...constants,
     '  return {',
     ...sections,

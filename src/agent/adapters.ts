@@ -17,6 +17,7 @@ import { withFounderVote } from './restore.ts';
 import { openRuntimes } from './runtimes.ts';
 import { checkDataDir } from '#adapters/data-dir/format.ts';
 import { finishClusterChange } from '#adapters/data-dir/cluster-change.ts';
+import { refuseTrialInOlderCluster } from '#features/cluster/peer-upgrades/service.ts';
 
 export interface AgentAdapters {
   readonly clock: Clock;
@@ -69,6 +70,7 @@ export async function openAdapters(deps: {
   const privateKey = await loadIdentity(dataDir);
   const boot = await IpcSupervisorLink.attach({ stopAllowanceMs: settings.lease.stopAllowanceMs });
   let opened = await openStore(dataDir, log);
+  refuseTrialInOlderCluster(dataDir, opened.loaded.state);
   const { credentials, listen, changed } = await enterCluster({
     dataDir,
     settings,

@@ -17,13 +17,10 @@ import { EngineApi } from '#adapters/docker/engine-api.ts';
 import { readEngineDevices } from '#adapters/docker/engine-devices.ts';
 import { MAX_DEVICES } from '#adapters/host/devices.ts';
 import { cpuVariant } from '#adapters/host/cpu-variant.ts';
-import { VARIANTS_SINCE } from '#model/platform.ts';
 import { emulatedPlatforms } from '#adapters/host/emulation.ts';
-import { clusterSupports, clusterVersion } from '#model/cluster-version.ts';
-import { REPLICATION_VERSION } from '#model/task-replication.ts';
+import { clusterVersion } from '#model/cluster-version.ts';
 import { isHiddenFromEngine } from '#features/cluster/local-install/service.ts';
 import { missingForReplication } from '#features/data/replication/service.ts';
-import { withFaults } from '#core/peer/with-faults.ts';
 import { chooseChecks, startMachineMonitor } from './machine-monitor.ts';
 
 /** Facts are published more often than programs are installed or modules loaded. */
@@ -60,7 +57,7 @@ export async function publishHostFacts(deps: {
     if (isHidden && latest) post(latest);
   }
   function canReplicate(): boolean {
-    if (settings.witness || !clusterSupports(driver.peer.state(), REPLICATION_VERSION)) return false;
+    if (settings.witness) return false;
     if (performance.now() - replication.checkedAt > REPLICATION_CHECK_MS) {
       replication = { isPossible: missingForReplication().length === 0, checkedAt: performance.now() };
       if (replication.isPossible && isHidden !== false) void askEngine();
@@ -106,9 +103,8 @@ export async function publishHostFacts(deps: {
   function post(head: HostFacts): void {
     latest = head;
     recordAddresses(head.addresses);
-    const isSupported = clusterSupports(driver.peer.state(), 8);
-    const hostAccess = isSupported && deps.hostAccess();
-    const onlyProcesses = isSupported && !head.canFence && boot?.facts.selfTest.processGroup;
+    const hostAccess = deps.hostAccess();
+    const onlyProcesses = !head.canFence && boot?.facts.selfTest.processGroup;
     const [room] = deps.features.flatMap((feature) => feature.room?.() ?? []);
     refreshEngineDevices();
     const resources = {
@@ -120,13 +116,10 @@ export async function publishHostFacts(deps: {
       ...(hostAccess && { hostAccess }),
     };
     const standbys = deps.features.flatMap((feature) => feature.standbys?.() ?? []);
+    const faults = monitor.faults();
     driver.post({
       type: 'host-facts',
-      head: withFaults(
-        { ...head, resources, ...(standbys.length > 0 && { standbys }) },
-        monitor.faults(),
-        driver.peer.state().cluster,
-      ),
+      head: { ...head, resources, ...(standbys.length > 0 && { standbys }), ...(faults.length > 0 && { faults }) },
     });
   }
   const variant = cpuVariant();
@@ -150,8 +143,8 @@ export async function publishHostFacts(deps: {
       ...checks.problems,
       ...deps.features.flatMap((feature) => feature.problems?.() ?? []),
     ],
-    emulates: () => (clusterSupports(driver.peer.state(), 8) ? emulatedPlatforms() : []),
-    cpuVariant: () => (clusterSupports(driver.peer.state(), VARIANTS_SINCE) ? variant : undefined),
+    emulates: emulatedPlatforms,
+    cpuVariant: () => variant,
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
     post,

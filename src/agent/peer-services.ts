@@ -1,4 +1,3 @@
-import { clusterVersion, FIRST_RELEASED_VERSION } from '#model/cluster-version.ts';
 import type { Log } from '#ports/log.ts';
 import type { Transport } from '#ports/transport.ts';
 import type { NoticeBus } from '#services/api/context.ts';
@@ -45,11 +44,6 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
   const waiting = createWaitingTasks({ peer, transport });
   const serving = createRpcRouter({ driver, features: deps.features, remote, views, waiting });
   const { admit, makeToken } = createAdmission(driver, deps.adapters, deps.announce);
-  notices.subscribe(({ type }) => {
-    if (type !== 'remote-replicas-changed' || clusterVersion(peer.state()) > FIRST_RELEASED_VERSION) return;
-    const outdated = [...peer.facts().values()].filter((facts) => facts.wireVersion < FIRST_RELEASED_VERSION);
-    transport.setOutdated(new Map(outdated.map((facts) => [facts.nodeId, facts.wireVersion])));
-  });
   await transport.start(
     {
       onConnected: (id) => {

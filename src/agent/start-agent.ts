@@ -16,10 +16,9 @@ import { serviceConfigFile } from '#client/local-peer.ts';
 import { createConfigFile } from '#features/cluster/local-install/service.ts';
 import type { Departure } from '#features/context.ts';
 import { EXIT_AGAIN } from '#model/boot-protocol.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Maintenance } from '#model/records.ts';
 import { createNoticeBus } from '#services/api/context.ts';
-import { FAST_PORT_VERSION, FastConnections } from '#services/fast/fast-connections.ts';
+import { FastConnections } from '#services/fast/fast-connections.ts';
 import { fastListen } from '#services/fast/fast-port.ts';
 import { createFeatureServices, type FeatureServices } from '#features/services.ts';
 import { logLimitations } from './limitations.ts';
@@ -130,7 +129,6 @@ export async function startAgent(
       listen: fastListen(settings.listen),
       clock: adapters.clock,
       log,
-      hasEarlierMembers: () => !clusterSupports(peer.driver.peer.state(), FAST_PORT_VERSION),
     }),
     supervisor: adapters.supervisors.link,
     runtime: peer.runtimeDriver.runtime,

@@ -3,11 +3,13 @@ import { type ClientRequest, type IncomingMessage, request } from 'node:http';
 import type { RequestOptions } from 'node:https';
 import { join } from 'node:path';
 import { text as readAll } from 'node:stream/consumers';
-import { type ErrorCode, type FieldIssue, TaskOrgError } from '#model/errors.ts';
+import { knownKind, type ErrorCode, type FieldIssue, TaskOrgError } from '#model/errors.ts';
 import { expandDataDir, readTextFile } from '#adapters/host/text-file.ts';
+import { isRetiredRelease, tooOld } from '#model/cluster-version.ts';
+import { parseJson } from '#model/json.ts';
+import { VERSION } from '#model/version.ts';
 import { type Context, findContext } from './contexts.ts';
 import { defaultDataDir } from './local-peer.ts';
-import { receivedKind } from '#model/released/error-texts.ts';
 
 // The client's line to its peer: HTTP over the Unix socket in the data directory, or where TASKORG_HOST points.
 
@@ -21,6 +23,9 @@ const FAILOVER_TIMEOUT_MS = 3000;
 /** TCP keep-alive ends a wait on a machine that has lost power. */
 const KEEP_ALIVE_MS = 5000;
 
+const VERSION_PATH = '/v1/version';
+const USER_AGENT = `task-org/${VERSION}`;
+
 export interface Target {
   /** `unix:/path/api.sock`, `http://host:port` or `https://host:port`. */
   readonly host: string;
@@ -31,6 +36,8 @@ export interface Target {
   readonly ca?: string | undefined;
   /** Sent with every request. */
   readonly headers?: Readonly<Record<string, string>>;
+  /** Refuse a peer from before the previous release, whose answers this client would misread. */
+  readonly checksRelease?: boolean;
 }
 
 type Body = AsyncIterable<Uint8Array> | string | undefined;
@@ -45,11 +52,16 @@ export const targetOf = ({ hosts: [host, ...fallbacks], token, ca }: Context): T
 export const isLoopbackUrl = (url: string): boolean =>
   /^(127(\.\d+){3}|\[::1\]|localhost)$/.test(URL.parse(url)?.hostname ?? '');
 
-export function resolveTarget(flags: {
+interface TargetFlags {
   readonly host?: string;
   readonly dataDir?: string;
   readonly context?: string;
-}): Target {
+}
+
+/** The peer that a command's flags, the environment or the current context name. */
+export const resolveTarget = (flags: TargetFlags): Target => ({ ...namedTarget(flags), checksRelease: true });
+
+function namedTarget(flags: TargetFlags): Target {
   const { env } = process;
   const host = flags.host ?? (flags.context === undefined ? env.TASKORG_HOST : undefined);
   if (host) return { host, token: env.TASKORG_TOKEN, ca: env.TASKORG_CA_FILE && readTextFile(env.TASKORG_CA_FILE) };
@@ -81,6 +93,7 @@ export class ApiClient {
   readonly #target: Target;
   /** One that fails moves to the end. */
   #hosts: readonly string[];
+  #releaseCheck: Promise<void> | undefined;
   /** Set once a request has reached no peer. */
   failure: TaskOrgError | undefined;
 
@@ -126,6 +139,39 @@ export class ApiClient {
     body?: Body,
     signal?: AbortSignal,
   ): Promise<IncomingMessage> {
+    const send = (): Promise<IncomingMessage> => this.#send(method, path, headers, body, signal);
+    if (!this.#target.checksRelease || path === VERSION_PATH) return await send();
+    this.#releaseCheck ??= this.#checkRelease(signal).catch((error: unknown) => {
+      this.#releaseCheck = undefined;
+      throw error;
+    });
+    // A change waits for the check. A read runs beside it, and costs no second round trip.
+    if (method !== 'GET') return await this.#releaseCheck.then(send);
+    const sent = send();
+    return await Promise.all([this.#releaseCheck, sent]).then(
+      ([, response]) => response,
+      async (error: unknown) => {
+        void sent.then((response) => response.destroy()).catch(() => {});
+        throw error;
+      },
+    );
+  }
+
+  /** Any answer but a version is left to the request itself: the token may not be allowed to ask. */
+  async #checkRelease(signal?: AbortSignal): Promise<void> {
+    const response = await this.#send('GET', VERSION_PATH, {}, undefined, signal);
+    const answer = parseJson(await readAll(response).catch(() => undefined));
+    const version = (answer as { version?: unknown } | undefined)?.version;
+    if (typeof version === 'string' && isRetiredRelease(version)) throw tooOld(`the peer (${version})`);
+  }
+
+  async #send(
+    method: string,
+    path: string,
+    headers: Record<string, string>,
+    body?: Body,
+    signal?: AbortSignal,
+  ): Promise<IncomingMessage> {
     const failures: TaskOrgError[] = [];
     // A peer may answer before it has read the body. If it then closed the connection, the next write would fail with EPIPE
     // and the answer would be lost. So the client closes it.
@@ -140,7 +186,13 @@ export class ApiClient {
             method,
             path,
             signal,
-            headers: { ...this.#target.headers, ...options.headers, ...connection, ...headers },
+            headers: {
+              'user-agent': USER_AGENT,
+              ...this.#target.headers,
+              ...options.headers,
+              ...connection,
+              ...headers,
+            },
           },
           (req) => {
             isSent = true;
@@ -267,7 +319,7 @@ function errorOf(text: string, status: number): TaskOrgError {
       error: { code: ErrorCode; kind?: string; message: string; hint?: string; details?: FieldIssue[] };
     };
     return new TaskOrgError(error.code, error.message, {
-      kind: receivedKind(error.code, error.message, error.kind),
+      kind: knownKind(error.kind),
       ...(error.hint === undefined ? {} : { hint: error.hint }),
       details: error.details ?? [],
     });

@@ -53,14 +53,6 @@ export const ReplicaCause = Type.Union([
 ]);
 export type ReplicaCause = Static<typeof ReplicaCause>;
 
-/** The first records version whose peers can read this cause. */
-export const versionOf = ({ kind }: ReplicaCause): number =>
-  kind === 'filling' || kind === 'fill-failed'
-    ? FILLING_VERSION
-    : kind === 'queued'
-      ? START_QUEUE_VERSION
-      : CAUSES_VERSION;
-
 export function causeOfFailedStart(error: TaskOrgError): ReplicaCause | undefined {
   if (error instanceof PortInUse && error.port !== undefined)
     return { kind: 'port-in-use', ports: [String(error.port)] };

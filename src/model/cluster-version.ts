@@ -1,5 +1,6 @@
 import type { ClusterRecord } from './records.ts';
 import { TaskOrgError } from './errors.ts';
+import { VERSION } from './version.ts';
 import { RECORDS_VERSION } from './wire.ts';
 
 // The cluster version is the highest records version that every member supports. It is replicated, and it only rises.
@@ -7,7 +8,26 @@ import { RECORDS_VERSION } from './wire.ts';
 /** Version of a cluster whose record names none: the first release did not record it. */
 export const FIRST_RELEASED_VERSION = 7;
 
-interface HasCluster {
+/**
+ * The only earlier release that this one runs beside, as a peer or as a client. Stored data of every release still opens.
+ * "Release" in docs/architecture.md says how to raise it.
+ */
+export const PREVIOUS_RELEASE = { version: '0.8.0', records: 14 } as const;
+
+const STEPS_FROM_OLDER_RELEASE = `upgrade the cluster to ${PREVIOUS_RELEASE.version} first; or run task-org service stop on every machine, and then on each install ${VERSION} and reboot`;
+
+/** Of a release's version, such as 0.7.0. */
+export const isRetiredRelease = (version: string): boolean =>
+  version.localeCompare(PREVIOUS_RELEASE.version, 'en', { numeric: true }) < 0;
+
+/** The refusal of a peer or a cluster from before the previous release. Its message has the steps, as a hint does not travel between peers. */
+export const tooOld = (what: string): TaskOrgError =>
+  new TaskOrgError(
+    'refused',
+    `${what} is older than release ${PREVIOUS_RELEASE.version}, and cannot run beside ${VERSION}: ${STEPS_FROM_OLDER_RELEASE}`,
+  );
+
+export interface HasCluster {
   readonly cluster: ClusterRecord | undefined;
 }
 

@@ -7,11 +7,9 @@ export const WIRE_VERSION = 1;
  * The newest version of the log, the records and the messages that this release supports. A peer reports it at admission and in
  * its facts (`wireVersion`); what the cluster uses is the cluster version (cluster-version.ts). Released: 7 as 0.1.0, 8 as 0.2.0,
  * 9 as 0.3.0, 10 as 0.4.0, 11 as 0.5.0, 12 as 0.6.0, 13 as 0.7.0, 14 as 0.8.0.
- * Never use this constant as a `since` or in `clusterSupports`: it rises with later releases.
+ * Never use this constant as a `since` or in a version check: it rises with later releases.
  */
 export const RECORDS_VERSION = 15;
-/** First version that reads `rolledBack` in an append. */
-export const KNOWS_ROLLBACKS = 9;
 
 /** Label of the key derivation for admission (HKDF-SHA256 info). */
 export const ADMISSION_LABEL = 'task-org admission v1';

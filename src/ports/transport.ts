@@ -57,7 +57,7 @@ export type PeerPath =
       readonly localHost: string;
       /** This machine dialled. Otherwise it may be unable to dial the peer. */
       readonly isOutbound: boolean;
-      /** This machine's address as the peer sees it. Earlier releases do not report it. */
+      /** This machine's address as the peer sees it. Unknown until its hello has arrived. */
       readonly observedHost?: string;
     }
   | { readonly kind: 'relayed'; readonly relay: NodeId };

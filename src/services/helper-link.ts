@@ -111,7 +111,7 @@ export class HelperLink<Request extends object, Status extends { readonly id: nu
   }
 
   async #keepRunning(): Promise<void> {
-    // An adopted process of another release disconnects once it is replaced, or exits at once if it is of 0.3.0 or earlier.
+    // An adopted process of another release disconnects once it is replaced.
     for (let isAdopted = this.#socket !== undefined; !this.#closed; isAdopted = false) {
       const earliestRetry = isAdopted ? undefined : delay(MIN_START_INTERVAL_MS, undefined, { ref: false });
       if (!this.#socket && !(await this.connect()))

@@ -13,7 +13,7 @@ export interface Envelope {
   readonly id: number;
   /** The agent's release. */
   readonly version?: string;
-  /** Starts the helper of that release. An agent of 0.3.0 or earlier sends none. */
+  /** Starts the helper of that release. */
   readonly command?: readonly string[];
 }
 
@@ -90,7 +90,6 @@ export class AgentConnection<Request extends Envelope, Status extends object> {
   #onRequest(request: Request): void {
     const { version, command } = request;
     const isOutdated = version !== undefined && version !== process.argv[3];
-    if (isOutdated && command === undefined) process.exit(0);
     tellPredecessor({ request });
     this.#queue = this.#queue.then(async () => {
       await this.#handlers.apply(request);

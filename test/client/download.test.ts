@@ -9,7 +9,8 @@ import { expect, it, onTestFinished } from 'vitest';
 import { TaskOrgClient } from '#entry/index.ts';
 
 it('leaves nothing of a download that is aborted', async () => {
-  const server = createServer((_, response) => {
+  const server = createServer(({ url }, response) => {
+    if (url === '/v1/version') return void response.end('{}');
     const tar = pack();
     tar.on('data', (bytes) => response.write(bytes));
     tar.entry({ name: 'large', size: 1e6 }).write(Buffer.alloc(1000));

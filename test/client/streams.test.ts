@@ -7,7 +7,9 @@ import { TaskOrgClient } from '#entry/index.ts';
 import { encodeFrame, FRAME } from '#services/remote/stream-frames.ts';
 
 async function clientOf(peer: RequestListener) {
-  const server = createServer(peer);
+  const server = createServer((request, response) =>
+    request.url === '/v1/version' ? response.end('{}') : peer(request, response),
+  );
   await once(server.listen(0, '127.0.0.1'), 'listening');
   onTestFinished(() => void server.close().closeAllConnections());
   return new TaskOrgClient({ hosts: [`http://127.0.0.1:${(server.address() as AddressInfo).port}`] });

@@ -48,11 +48,6 @@ test('an interrupted check is retried, but constant backups do not hide a hung r
   for (const health of ['starting', 'starting', 'starting', 'unhealthy']) expect(await check(hangs)).toBe(health);
 });
 
-test("the image's check is not run until the cluster is upgraded", () => {
-  const { b } = running({ ...wanted(1), ignoreImageHealth: true });
-  expect(b.until(b.now + 1000)).toEqual([]);
-});
-
 test.each([
   ['times out on a busy machine', true, true, 'starting'],
   ['times out on an idle machine', true, false, 'unhealthy'],

@@ -3,8 +3,8 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { notListed, throwIfRefused } from '#adapters/libp2p/admission.ts';
 import { decodeError, encodeError } from '#adapters/libp2p/framed-stream.ts';
 import { packError, unpackError } from '#adapters/worker/messages.ts';
-import { type ErrorCode, type ErrorKind, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
-import { isReplicationWarning, networkProblemsIn, receivedKind } from '#model/released/error-texts.ts';
+import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { isReplicationWarning, networkProblemsIn } from '#model/released/error-texts.ts';
 import * as frames from '#services/remote/stream-frames.ts';
 import { notStored } from '#storage/blobs/replicate.ts';
 import { ApiClient } from '#client/api-client.ts';
@@ -48,20 +48,6 @@ describe('the kind of an error', () => {
 });
 
 describe('the texts of released versions', () => {
-  it.each<[ErrorCode, string, ErrorKind | undefined]>([
-    ['not_found', 'no method data.compare', 'unknown_method'],
-    ['not_found', 'nightly is a schedule, not a job', 'is_schedule'],
-    ['not_found', 'no job nightly', undefined],
-    ['disk_full', 'no other machine stored the backup; b: the disk is full', 'no_holder'],
-    ['disk_full', 'no new data is stored: the store uses 1.00 GiB of its quota of 1.00 GiB', 'over_quota'],
-    ['disk_full', 'no new data is stored: 0.10 GiB of the disk are free, 1.00 GiB are kept free', undefined],
-    ['invalid_input', 'architecture faces, configured as s-main, is not as expected', 'in_architecture'],
-    ['invalid_input', 'strategy s is not as expected', undefined],
-  ])('%s: %s', (code, message, kind) => {
-    expect(receivedKind(code, message)).toBe(kind);
-    expect(decodeError(encode({ code, message, hint: null, retryable: false })).kind).toBe(kind);
-  });
-
   it('tell a removed member so, in both directions', () => {
     expect(notListed().message).toBe('not in the allow-list');
     const refusal = (r: string) => () => throwIfRefused({ t: 'refused', c: 'not_admitted', r });

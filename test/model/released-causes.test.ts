@@ -1,14 +1,6 @@
 import { expect, test } from 'vitest';
 import { nodeId } from '#model/ids.ts';
-import {
-  endCauseOf,
-  endText,
-  isHeldFor,
-  isIdleBecause,
-  moveCauseOf,
-  releasedMoveText,
-  replicaCauseOf,
-} from '#model/released/causes.ts';
+import { endCauseOf, endText, isHeldFor, isIdleBecause, moveCauseOf, replicaCauseOf } from '#model/released/causes.ts';
 
 // The texts are those that the releases wrote. They must never be updated.
 
@@ -19,9 +11,8 @@ test.each([
   ['pi 1 has a fault (disk-full): no space', FULL],
   ['pi 1 has stopped renewing the lease, and may not reach the master', { kind: 'unrenewed' }],
   ['pi 1 gave it up, proven dead', { kind: 'lease-released' }],
-] as const)('a move is read from, and written as: %s', (reason, cause) => {
+] as const)('a move is read from: %s', (reason, cause) => {
   expect(moveCauseOf({ reason }, PEERS)).toEqual(cause);
-  expect(releasedMoveText(cause, 'pi 1', 'no space')).toBe(reason);
   expect(moveCauseOf({ reason, cause: { kind: 'drain' } }, PEERS)).toEqual({ kind: 'drain' });
 });
 

@@ -5,13 +5,13 @@ import { describe, expect, it } from 'vitest';
 import { currentSchemas, frozenSource, plainSchema } from '../../config/tooling/schema-set.ts';
 import { makeSpec } from '#test/simulate/campaign.ts';
 import { createCatalog } from '#core/state/catalog.ts';
+import { FIRST_RELEASED_VERSION, PREVIOUS_RELEASE } from '#model/cluster-version.ts';
 import { FEATURE_CORES } from '#features/cores.ts';
 import type { Command } from '#model/commands.ts';
 import { CLOSED } from '#model/record-schemas.ts';
 import { RELEASED, unreadableAt } from '#model/released/commands.ts';
 import { misfits } from '#model/released/misfit.ts';
 import type { SchemaSet } from '#model/released/schema-set.ts';
-import { version8 } from '#model/released/v8.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
 import { narrowings } from '#test/fixtures/schema-changes.ts';
 
@@ -38,9 +38,13 @@ describe('the frozen files', () => {
   });
 
   it('are what the freeze tool writes', () => {
-    expect(frozenSource(8, version8()) === readFileSync(`${DIRECTORY}/v8.ts`, 'utf8')).toBe(true);
-    const [before, schemas] = [9, 10].map((version) => RELEASED.get(version)?.());
-    expect(frozenSource(10, schemas as SchemaSet, before) === readFileSync(`${DIRECTORY}/v10.ts`, 'utf8')).toBe(true);
+    const source = frozenSource(newest, RELEASED.get(newest)?.() as SchemaSet);
+    expect(source === readFileSync(`${DIRECTORY}/v${newest}.ts`, 'utf8')).toBe(true);
+  });
+
+  it('are those of the first release, the previous one, and this one once it is frozen', () => {
+    const kept = [...RELEASED.keys()].filter((version) => version !== RECORDS_VERSION);
+    expect(kept).toEqual([FIRST_RELEASED_VERSION, PREVIOUS_RELEASE.records]);
   });
 });
 
@@ -64,11 +68,11 @@ describe('the current schemas', () => {
     expect(found.filter((one) => !one.includes('.env.^[A-Za-z_][A-Za-z0-9_]{0,127}$'))).toEqual([]);
   });
 
-  it('give each exported record kind the version that introduced it', () => {
-    const first = (prefix: string) => [...RELEASED].find(([, schemas]) => prefix in schemas().records)?.[0];
+  it('let no exported record kind be imported before the version that introduced it', () => {
+    const previous = RELEASED.get(PREVIOUS_RELEASE.records)?.().records ?? {};
     const wrong = [...createCatalog(FEATURE_CORES).records.values()].filter(
       ({ prefix, exportedSince }) =>
-        exportedSince !== undefined && exportedSince !== (first(prefix) ?? RECORDS_VERSION),
+        exportedSince !== undefined && prefix in previous !== exportedSince <= PREVIOUS_RELEASE.records,
     );
     expect(wrong.map(({ prefix }) => prefix)).toEqual([]);
   });
@@ -124,15 +128,16 @@ describe('comparing two schemas', () => {
   });
 });
 
-describe('a command for a cluster at version 8', () => {
+describe('a command for a cluster of the previous release', () => {
+  const { records } = PREVIOUS_RELEASE;
   const spec = makeSpec('web', false);
   const newer = { ...spec, restart: { ...spec.restart, future: true } };
   const feature = (name: string, body: object) => ({ type: 'feature', by: 'n1', at: 1, name, body }) as Command;
 
   it('is refused with the name of a task field that is newer', () => {
     const update = (of: object) => ({ type: 'task.update', by: 'n1', at: 1, taskId: 't', spec: of }) as Command;
-    expect(unreadableAt(8, update(spec))).toBeUndefined();
-    expect(unreadableAt(8, update(newer))).toBe('restart.future');
+    expect(unreadableAt(records, update(spec))).toBeUndefined();
+    expect(unreadableAt(records, update(newer))).toBe('restart.future');
     expect(unreadableAt(RECORDS_VERSION, update(newer))).toBeUndefined();
   });
 
@@ -158,13 +163,13 @@ describe('a command for a cluster at version 8', () => {
       'entities.0.spec',
     ],
   ])('is refused with the path of such a field inside %s', (name, bodyWith, path) => {
-    expect(unreadableAt(8, feature(name, bodyWith(newer)))).toBe(`${path}.restart.future`);
+    expect(unreadableAt(records, feature(name, bodyWith(newer)))).toBe(`${path}.restart.future`);
   });
 
   it('is refused if the command or the imported record kind is newer', () => {
-    expect(unreadableAt(8, feature('job.cancel', { name: 'a' }))).toBeUndefined();
-    expect(unreadableAt(8, feature('job.future', {}))).toBe('job.future');
-    expect(unreadableAt(8, feature('record.import', { key: 'future/a', value: {} }))).toBe('future');
+    expect(unreadableAt(records, feature('job.cancel', { name: 'a' }))).toBeUndefined();
+    expect(unreadableAt(records, feature('job.future', {}))).toBe('job.future');
+    expect(unreadableAt(records, feature('record.import', { key: 'future/a', value: {} }))).toBe('future');
   });
 
   it('names the field of the closest alternative in a union', () => {

@@ -51,7 +51,7 @@ function cluster(version = 14, onNodeLoss: 'reschedule' | 'wait' = 'reschedule')
   const n2 = { status: 'alive', copies: [] as object[] };
   const propose = vi.fn(async (command: Command): Promise<object> => {
     expect(decodeCommand(encodeCommand(command)).ok).toBe(true);
-    expect(whyUnsupported(version, command)).toBeUndefined();
+    expect(whyUnsupported(state, command)).toBeUndefined();
     return { ok: true, result: run(command), index: state.applied, copies: 2 };
   });
   const saveStopped = vi.fn(async () => {});

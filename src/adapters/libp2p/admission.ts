@@ -7,7 +7,6 @@ import type { MemberList } from '#ports/transport.ts';
 import type { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
 import { decodePeerInfo, encodePeerInfo, type PeerInfo } from './peer-info.ts';
-import { NOT_LISTED, receivedKind } from '#model/released/error-texts.ts';
 
 // Admission: run by the dialler of a connection before any other protocol is open on it. Noise has proven the PeerIds;
 // here both ends prove that they hold the same key, from the cluster's secret (members) or an invitation (joining):
@@ -42,9 +41,8 @@ export function secretKey(secret: Uint8Array, cluster: ClusterId, current: boole
   return { id: createHmac('sha256', key).update('task-org admission key id').digest('hex').slice(0, 16), key, current };
 }
 
-/** Public, so it proves nothing beyond the PeerIds. A dialler of this records version accepts it without having offered it. */
+/** Public, so it proves nothing beyond the PeerIds. A dialler accepts it without having offered it. */
 export const IDENTITY_KEY: AdmissionKey = { id: 'identity', key: new Uint8Array(32), current: false };
-const IDENTITY_KEY_VERSION = 10;
 
 export function invitationKey(id: string, key: Uint8Array, cluster: ClusterId): AdmissionKey {
   return { id, key: deriveKey(key, cluster), current: true };
@@ -173,11 +171,10 @@ export function chooseMemberKey(
   keys: readonly AdmissionKey[],
   ids: readonly string[],
   standing: Standing,
-  remote: PeerInfo,
 ): AdmissionKey | TaskOrgError {
   const [shared] = ids.flatMap((id) => keys.filter((key) => key.id === id));
   if (shared) return shared;
-  if (standing === 'listed' && remote.version >= IDENTITY_KEY_VERSION) return IDENTITY_KEY;
+  if (standing === 'listed') return IDENTITY_KEY;
   return standing === 'removed' ? notListed() : new TaskOrgError('not_admitted', 'none of the secrets is known here');
 }
 
@@ -189,6 +186,9 @@ export const wasRemoved = (peer: NodeId, { position }: PeerInfo, list: MemberLis
   !list.has(peer);
 
 /** The refusal that tells a member that it was removed. */
+/** A refusal in this protocol has no kind, so this text is part of it. */
+const NOT_LISTED = 'not in the allow-list';
+
 export const notListed = (): TaskOrgError => new TaskOrgError('not_admitted', NOT_LISTED, { kind: 'not_listed' });
 
 /**
@@ -248,7 +248,10 @@ export function throwIfRefused(message: Readonly<Record<string, unknown>>): void
   if (message.t !== 'refused') return;
   const reason = typeof message.r === 'string' ? message.r.slice(0, 512) : 'no reason given';
   const code = errorCode(message.c);
-  throw new RemoteRefusal(code, reason, { kind: receivedKind(code, reason), retryable: message.x === true });
+  throw new RemoteRefusal(code, reason, {
+    kind: reason === NOT_LISTED ? 'not_listed' : undefined,
+    retryable: message.x === true,
+  });
 }
 
 /** Decodes one frame into a plain map. Throws FrameError('malformed'). */

@@ -51,7 +51,7 @@ export class BulkConnections {
   /** The second connection, or the link's if there can be none. */
   async open(peer: NodeId): Promise<Connection | undefined> {
     const link = this.#links.connection(peer);
-    if (!link || !this.#links.helloOf(peer)?.canRelay) return link;
+    if (!link || !this.#links.helloOf(peer)) return link;
     const entry = this.#entries.get(peer) ?? this.#start(peer, link);
     return (await entry.ready.promise) ?? this.#links.connection(peer);
   }

@@ -1,6 +1,6 @@
 import { decode, encode } from '@ipld/dag-cbor';
 import type { Stream } from '@libp2p/interface';
-import { errorCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { knownKind, errorCode, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import {
   type Channel,
   RPC_HEADER_BYTES,
@@ -15,7 +15,6 @@ import { deadline } from './deadline.ts';
 import { FrameError, FrameReader, readUint32, type StreamData } from './frame-reader.ts';
 import { lazyWindow } from './lazy-window.ts';
 import { SendQueue } from './send-queue.ts';
-import { receivedKind } from '#model/released/error-texts.ts';
 
 // The one long-lived stream between two peers: messages by channel, requests with ids, any number in flight.
 
@@ -36,8 +35,6 @@ export interface Hello {
   readonly addresses: readonly string[];
   /** The multiaddr that it sees this end at. Empty if the connection is relayed. */
   readonly observed: string;
-  /** It relays, accepts circuits and takes a second connection. Earlier releases do not. */
-  readonly canRelay: boolean;
 }
 
 export interface FramedStreamEvents {
@@ -286,7 +283,6 @@ export class FramedStream {
     this.#events.onHello({
       addresses: addresses.slice(0, 16),
       observed: observed ?? '',
-      canRelay: observed !== undefined,
     });
   }
 
@@ -333,7 +329,7 @@ export function decodeError(payload: Uint8Array): TaskOrgError {
     const { code, kind, message, hint, retryable } = decode(payload) as Record<string, unknown>;
     const text = typeof message === 'string' ? message : 'the peer gave no reason';
     return new TaskOrgError(errorCode(code), text, {
-      kind: receivedKind(errorCode(code), text, kind),
+      kind: knownKind(kind),
       retryable: retryable === true,
       ...(typeof hint === 'string' ? { hint } : {}),
     });

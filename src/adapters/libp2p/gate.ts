@@ -312,7 +312,7 @@ export class AdmissionGate {
     ids: readonly string[],
     remote: PeerInfo,
   ): AdmissionKey | TaskOrgError {
-    if (mode === 'member') return chooseMemberKey(this.#hooks.keys(), ids, this.#standing(visitor, remote), remote);
+    if (mode === 'member') return chooseMemberKey(this.#hooks.keys(), ids, this.#standing(visitor, remote));
     const invitation = this.#invitations.get(ids[0] ?? '');
     if (!invitation)
       return new TaskOrgError(

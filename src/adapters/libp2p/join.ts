@@ -1,3 +1,4 @@
+import { PREVIOUS_RELEASE, tooOld } from '#model/cluster-version.ts';
 import type { Connection, PrivateKey } from '@libp2p/interface';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
@@ -186,13 +187,14 @@ async function ask(
       dialler: nodeId(node.libp2p.peerId.toString()),
       listener: nodeId(connection.remotePeer.toString()),
     };
-    await proveAsDialler(
+    const { remote } = await proveAsDialler(
       channel,
       'join',
       [invitationKey(token.invitationId, token.key, token.clusterId)],
       parties,
       localPeerInfo(),
     );
+    if (remote.version < PREVIOUS_RELEASE.records) throw tooOld('the peer that the token names');
     channel.write(encodeJoinRequest(info));
     const answer = readMessage(await channel.read());
     throwIfRefused(answer);

@@ -1,5 +1,5 @@
 import type { Connection } from '@libp2p/interface';
-import { FIRST_RELEASED_VERSION } from '#model/cluster-version.ts';
+import { FIRST_RELEASED_VERSION, PREVIOUS_RELEASE, tooOld } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { setNewest } from '#model/set-newest.ts';
@@ -23,7 +23,6 @@ export class MemberChecks {
   readonly #accepted = new Map<Connection, { readonly peer: NodeId; readonly info: PeerInfo }>();
   readonly #rejected = new Map<string, RejectedPeer & { readonly until: number }>();
   #clusterVersion = FIRST_RELEASED_VERSION;
-  #outdated: ReadonlyMap<NodeId, number> = new Map();
 
   /** `responds` pings a peer over its current link; undefined where there is none. */
   constructor(responds: (peer: NodeId) => Promise<boolean> | undefined, log: Log) {
@@ -34,30 +33,30 @@ export class MemberChecks {
   /** Disconnects older peers at once, before anything of the new version is sent. */
   setClusterVersion(version: number): void {
     this.#clusterVersion = version;
-    for (const [connection, { peer, info }] of [...this.#accepted])
-      if (this.#versionOf(peer, info) < version) this.#close(connection);
+    for (const [connection, { info }] of [...this.#accepted]) if (info.version < version) this.#close(connection);
   }
 
-  setOutdated(versions: ReadonlyMap<NodeId, number>): void {
-    this.#outdated = versions;
-    this.setClusterVersion(this.#clusterVersion);
-  }
-
-  /** The error to answer with if the peer is too old. */
-  checkVersion(connection: Connection, peer: NodeId, info: PeerInfo): TaskOrgError | undefined {
-    const version = this.#versionOf(peer, info);
-    if (version >= this.#clusterVersion) {
-      this.#rejected.delete(`${peer} wrong_version`);
-      return undefined;
+  /**
+   * The error to answer with if the peer is too old. A peer exits at `wrong_version`, so it gets that only once the cluster has left
+   * its version behind. Until then it may be one of a working majority, which one upgraded machine must not stop.
+   */
+  checkVersion(connection: Connection, peer: NodeId, { version }: PeerInfo): TaskOrgError | undefined {
+    if (version < this.#clusterVersion) {
+      const reason = `upgrade this peer: it supports records version ${version}, and the cluster is at ${this.#clusterVersion}`;
+      const steps = version < PREVIOUS_RELEASE.records ? '; install the release of the others, and reboot' : '';
+      this.#rejected.delete(`${peer} refused`);
+      return this.#reject(connection, peer, new TaskOrgError('wrong_version', reason + steps));
     }
-    const reason = `upgrade this peer: it supports records version ${version}, and the cluster is at ${this.#clusterVersion}`;
-    return this.#reject(connection, peer, new TaskOrgError('wrong_version', reason));
+    if (version < PREVIOUS_RELEASE.records) return this.#reject(connection, peer, tooOld('this peer'));
+    this.#rejected.delete(`${peer} wrong_version`);
+    this.#rejected.delete(`${peer} refused`);
+    return undefined;
   }
 
   /** Undefined if the member is accepted at once. Otherwise resolves when it is, or rejects with the error to answer with. */
   check(connection: Connection, peer: NodeId, info: PeerInfo): Promise<void> | undefined {
-    const tooOld = this.checkVersion(connection, peer, info);
-    if (tooOld) return Promise.reject(tooOld);
+    const refusal = this.checkVersion(connection, peer, info);
+    if (refusal) return Promise.reject(refusal);
     const rival = [...this.#accepted].find(([, other]) => other.peer === peer && other.info.instance !== info.instance);
     if (rival === undefined) {
       if (connection.status === 'open') this.#accepted.set(connection, { peer, info });
@@ -83,11 +82,6 @@ export class MemberChecks {
     return [...this.#rejected.values()]
       .filter(({ until }) => until > performance.now())
       .map(({ until: _, ...rest }) => rest);
-  }
-
-  /** Version 7 and the builds before it report no version at admission. Only their facts tell them apart. */
-  #versionOf(peer: NodeId, info: PeerInfo): number {
-    return info.version > FIRST_RELEASED_VERSION ? info.version : (this.#outdated.get(peer) ?? info.version);
   }
 
   #close(connection: Connection): void {

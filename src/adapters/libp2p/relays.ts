@@ -101,7 +101,7 @@ export class Relays {
 
   #carrier(peer: NodeId): Connection | undefined {
     const connection = this.#links.connection(peer);
-    return connection && isDirect(connection) && this.#links.helloOf(peer)?.canRelay ? connection : undefined;
+    return connection && isDirect(connection) && this.#links.helloOf(peer) ? connection : undefined;
   }
 
   /** The relay cannot see whether a circuit carries leases. */

@@ -268,12 +268,6 @@ export class Libp2pTransport implements Transport {
     this.#checks.setClusterVersion(version);
   }
 
-  /** Refuses the peers whose facts report a records version from before the first release. */
-  setOutdated(versions: ReadonlyMap<NodeId, number>): void {
-    this.#checks.setOutdated(versions);
-  }
-
-  /** Lists the peers that were refused within the last hour as too old or as duplicates. */
   rejected(): readonly RejectedPeer[] {
     return this.#checks.rejected();
   }

@@ -1,6 +1,5 @@
 import type { LogEntry } from '#core/consensus/types.ts';
 import type { ClientResult, HostFacts, PeerConfig, PeerNotice } from '#core/peer/types.ts';
-import { withFaults } from '#core/peer/with-faults.ts';
 import type { DesiredReplica } from '#core/reconcile/types.ts';
 import type { Command } from '#model/commands.ts';
 import { type NodeId, nodeId, type TaskId, taskId, wallMs } from '#model/ids.ts';
@@ -174,7 +173,7 @@ export class World {
       };
       this.#heads.set(machine.id, head);
     }
-    return withFaults(head, machine.fault === undefined ? [] : [machine.fault], machine.peer?.state().cluster);
+    return machine.fault === undefined ? head : { ...head, faults: [machine.fault] };
   }
   /** Something was broken or mended: what the cluster is like from here on takes a while to show. */
   disturbed(): void {

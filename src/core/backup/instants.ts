@@ -7,9 +7,8 @@ import {
   dataSetOf,
   newestBackup,
 } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
-import { INSTANTS_VERSION, type InstantMark, MAX_INSTANT_SETS } from '#model/instants.ts';
+import { type InstantMark, MAX_INSTANT_SETS } from '#model/instants.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, WallSchema } from '#model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { type BackupPolicy, isOffsiteOnly } from '#model/task-spec.ts';
@@ -40,7 +39,6 @@ export interface InstantMember {
 
 /** In the order of their names. Empty if the stack needs no common instants, or cannot have them. */
 export function instantMembers(state: ClusterState, stack: string): InstantMember[] {
-  if (!clusterSupports(state, INSTANTS_VERSION)) return [];
   const members: InstantMember[] = [];
   for (const task of state.tasks.values()) {
     const { name, backup: policy } = task.spec;

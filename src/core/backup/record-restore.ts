@@ -5,7 +5,7 @@ import { peerName } from '../state/peer-name.ts';
 import { OK, refused } from '../state/results.ts';
 import type { Change } from '../state/types.ts';
 import { dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { isLossOf, MAX_FAILOVERS, mayHaveLostWrites } from '#model/failovers.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -25,7 +25,7 @@ function isFailover({ state }: SlotRecord, generation: Generation, report: Resto
 /** At the limit, the oldest failover that is no problem gives way, or else the oldest. */
 function recordFailover(change: Change, task: TaskRecord, slot: number, report: RestoreReport): void {
   const { state, index, at, by: node } = change;
-  if (!clusterSupports(state, UNDO_POINTS_VERSION) || task.spec.backup === undefined) return;
+  if (!logHasReached(state, UNDO_POINTS_VERSION) || task.spec.backup === undefined) return;
   const id = dataSetOf(task.spec.name, slot);
   if (!state.dataSets.has(id) && (!mayHaveLostWrites(report) || state.dataSets.size >= LIMITS.dataSets)) return;
   const set = dataSetOrNew(state, task, id);

@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
 import { Closed, GenerationSchema, SlotNumber, TaskIdSchema } from '#model/record-schemas.ts';
 import type { SlotRecord } from '#model/records.ts';
@@ -13,7 +13,7 @@ export const SAVED_VERSION = 11;
 /** A machine that shuts down stops its replicas while their slots are still assigned to it. */
 const mayRun = (state: ClusterState, { state: slotState }: SlotRecord): boolean =>
   slotState.kind === 'assigned' &&
-  !(clusterSupports(state, SHUTDOWN_WAIT_VERSION) && isShuttingDown(state, slotState.node));
+  !(logHasReached(state, SHUTDOWN_WAIT_VERSION) && isShuttingDown(state, slotState.node));
 
 /**
  * A machine reports that all writes of a slot's stopped replica are in the newest backup. Only then may a task that waits

@@ -1,5 +1,4 @@
 import { type BackupRecord, type DataSetId, type DataSetRecord, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { defaultQuotaOf, reportedLedger, roomFor } from '../space/ledger.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -8,7 +7,7 @@ import { replicatedVolumes } from '../state/replicated-volumes.ts';
 import { copiesExpected } from '../state/tie-breaker.ts';
 import type { ClusterState } from '../state/types.ts';
 import { excludedFrom } from './exclusions.ts';
-import { isLargeData, LEASES_VERSION, LONGEST_WAIT_MS, replacementWaitMs } from './holders.ts';
+import { isLargeData, LONGEST_WAIT_MS, replacementWaitMs } from './holders.ts';
 import { copiesStored, DEFAULT_COPIES, runsOn } from './recovery-estimate.ts';
 
 // Decides how many whole backups a large replicated volume has. Its own machine has a live copy, so it holds a backup only where
@@ -31,7 +30,7 @@ export function knownHolders(state: ClusterState, set: DataSetId): NodeId[] {
 export function wholeHolders(state: ClusterState, set: DataSetId): NodeId[] {
   const record = state.dataSets.get(set);
   const sizeBytes = newestBackup(record)?.sizeBytes ?? 0;
-  if (record === undefined || !isLargeData(sizeBytes) || !clusterSupports(state, LEASES_VERSION)) return [];
+  if (record === undefined || !isLargeData(sizeBytes)) return [];
   if (replicatedVolumes.get(state, set)?.active === undefined) return [];
   const whole = record.backups.toReversed().filter((one) => one.sizeBytes >= sizeBytes / 2);
   return [...new Set(whole.flatMap(({ holders }) => holders))].filter((id) => state.peers.has(id));

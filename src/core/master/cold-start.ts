@@ -1,10 +1,8 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { formatDuration } from '#model/human-units.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { canFence } from '../scheduling/filters.ts';
-import { SAVED_VERSION } from '../backup/record-saved.ts';
 import { lastHolder } from '../state/apply-slots.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { whyAwaitsMachine } from '../state/descriptors.ts';
@@ -52,7 +50,7 @@ function isReady(master: MasterState, ctx: MasterContext, { spec }: TaskRecord, 
 function awaitLastMachine(master: MasterState, ctx: MasterContext, { task, slot }: TaskSlot, now: MonoMs): boolean {
   const data = dataLocation(ctx.state, task, slot);
   const { onNodeLoss, group } = task.spec;
-  const mayWait = onNodeLoss === 'wait' && group === undefined && clusterSupports(ctx.state, SAVED_VERSION);
+  const mayWait = onNodeLoss === 'wait' && group === undefined;
   const node = mayWait && data.leftBehind.length > 0 ? lastHolder(task, slot) : data.places?.ranLast;
   // Placement chooses only among in-sync copies, and each of them has the newest data.
   if (node === undefined || data.kind === 'replicated') return false;

@@ -1,8 +1,6 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { type Grantee, granteeOf, isTimeZoneBind, missingGrants, requiredGrants } from '#model/host-access.ts';
 import {
   creationObstacle,
-  HOST_PATHS_VERSION,
   isDataPath,
   isPerMachine,
   isUnreported,
@@ -57,8 +55,7 @@ export function withHostPaths(
   isAlive: (id: NodeId) => boolean,
 ): readonly PlacementRequest[] {
   const { state } = view;
-  if (requests.every(({ spec }) => spec.binds === undefined) || !clusterSupports(state, HOST_PATHS_VERSION))
-    return requests;
+  if (requests.every(({ spec }) => spec.binds === undefined)) return requests;
   const reports = pathReports(view, isAlive);
   const isSpecial = (path: string): boolean => reports.some((machine) => kindOn(machine, path) === 'special');
   const setsByStack = new Map<string, PathUsers[]>();

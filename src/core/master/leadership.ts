@@ -1,8 +1,6 @@
 import { backoffMs } from '#model/backoff.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { type MonoMs, monoMs, type NodeId } from '#model/ids.ts';
 import { isAboutOriginals, isDelayFault, isAffected } from '#model/machine-faults.ts';
-import { NEEDS_VERSION } from '#model/needs.ts';
 import type { PeerRecord } from '#model/records.ts';
 import {
   chooseVoters,
@@ -35,10 +33,8 @@ function rankOf({ state, facts: all }: Known, { nodeId, priority }: PeerRecord):
   if (facts === undefined || facts.witness) return priority * 2 ** 20;
   const { cpus, memoryBytes } = facts.resources;
   const gib = memoryBytes / 2 ** 30;
-  // Earlier releases rank by cores, then memory. Masters that disagree would pass the leadership back and forth.
-  const strength = clusterSupports(state, NEEDS_VERSION)
-    ? Math.round(4 * cpus) * Math.round(2 * gib)
-    : Math.min(1023, Math.floor(cpus)) * 1024 + Math.min(1023, Math.floor(gib));
+  // Every release must rank alike: masters that disagree would pass the leadership back and forth.
+  const strength = Math.round(4 * cpus) * Math.round(2 * gib);
   return priority * 2 ** 20 + Math.min(2 ** 20 - 1, strength);
 }
 

@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
@@ -29,8 +28,7 @@ export function forgetRuntimes(master: MasterState, node: NodeId): void {
 export function runtimeOutage({ master, ctx, now }: Pass, task: TaskRecord, node: NodeId): string | undefined {
   const { runtime } = task.spec;
   const outage = master.outages.get(`${node}/${runtime}`);
-  // Older peers cannot stop a container or hand its data over without their engine.
-  if (outage === undefined || !clusterSupports(ctx.state, 8)) return undefined;
+  if (outage === undefined) return undefined;
   const { runtimeDownMs } = master.config;
   if (now >= outage.since + runtimeDownMs)
     return `its ${runtime} runtime has not answered for ${runtimeDownMs / 1000} s`;

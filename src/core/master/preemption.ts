@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { reservedGpus } from '#model/devices.ts';
 import type { NodeId } from '#model/ids.ts';
 import { addNeeds, NO_NEED, unreservedNeed } from '#model/needs.ts';
@@ -8,7 +7,7 @@ import { shortList } from '#model/short-list.ts';
 import { taskAt } from '#model/task-update.ts';
 import type { Evictable, PlacementRequest } from '../scheduling/types.ts';
 import { groupOwner, usersOf } from '../state/groups.ts';
-import { effectivePriority, jobOf, PREEMPTION_VERSION, withPriority } from '../state/preemption.ts';
+import { effectivePriority, jobOf, withPriority } from '../state/preemption.ts';
 import { dataLocation } from '../state/data-location.ts';
 import type { ClusterState, TaskSlot } from '../state/types.ts';
 import type { Fleet } from './fleet.ts';
@@ -45,7 +44,7 @@ export function claimOf(
   const priority = effectivePriority(state, task);
   return {
     spec: priority === spec.priority ? spec : { ...spec, priority },
-    mayEvict: mayEvict && clusterSupports(state, PREEMPTION_VERSION) && jobOf(state, task.id) === undefined,
+    mayEvict: mayEvict && jobOf(state, task.id) === undefined,
   };
 }
 

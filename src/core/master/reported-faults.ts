@@ -66,7 +66,7 @@ export function faultVerdict(pass: Pass, at: Assignment): FaultVerdict | undefin
     return undefined;
   }
   const verdict = {
-    ...explainMove(ctx.state, { kind: 'fault', fault: fault.kind, node: at.node }, nameOf(ctx, at.node), fault.cause),
+    ...explainMove({ kind: 'fault', fault: fault.kind, node: at.node }, nameOf(ctx, at.node), fault.cause),
     isStorage: fault.affects.includes('storage'),
   };
   if (task.spec.mode === 'global') return { ...verdict, stays: 'the task runs on every machine' };

@@ -156,7 +156,7 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
   const name = view.nameOf(node);
   const condition = view.condition(node);
   const because = (kind: Exclude<MoveCause['kind'], 'fault'>, detail?: string): Explanation =>
-    explainMove(view.state, { kind }, name, detail);
+    explainMove({ kind }, name, detail);
   // In a planned move, a replica with data stops before its successor starts, so that no write is lost.
   const move = ({ reason, cause }: Explanation, only: 'always' | 'if-placeable', drain = false): Relocation =>
     exclusive || (view.task.spec.backup !== undefined && only === 'if-placeable')
@@ -242,5 +242,5 @@ function settleProvisional(view: SlotView, node: NodeId, name: string): Need {
     };
   }
   if (!view.settled) return NOTHING;
-  return adopt(view, explainMove(view.state, { kind: 'not-running' }, name), node, true) ?? NOTHING;
+  return adopt(view, explainMove({ kind: 'not-running' }, name), node, true) ?? NOTHING;
 }

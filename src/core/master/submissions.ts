@@ -1,4 +1,3 @@
-import { clusterVersion } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import type { NodeId, TaskId } from '#model/ids.ts';
 import { whySpecUnsupported } from '#model/released/commands.ts';
@@ -53,7 +52,7 @@ export function createSubmissionQueue(config: MasterConfig, self: NodeId): Submi
         // expires.
         const reason =
           expiresAt > ctx.wall
-            ? whySpecUnsupported(clusterVersion(ctx.state), submission.spec)
+            ? whySpecUnsupported(ctx.state, submission.spec)
             : 'it expired before a master could take it';
         commands.push(
           reason === undefined

@@ -1,5 +1,4 @@
 import { dataSetOf } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import { formatGeneration } from '#model/generation.ts';
@@ -364,7 +363,7 @@ export const closeCommand = ({ master, ctx }: Pass, { task, slot, need }: Pendin
   reason: need.reason,
   ...causeField(ctx.state, need.cause),
   evidence: evidenceAbout(ctx, need.about),
-  ...(need.kind === 'fence' && need.evacuate && clusterSupports(ctx.state, 8) ? { evacuate: true } : {}),
+  ...(need.kind === 'fence' && need.evacuate ? { evacuate: true } : {}),
   ...((need.fromFault || need.handsOver || isUnsavedAtShutdown(ctx, { task, slot })) &&
     task.spec.backup !== undefined && { handOver: true }),
 });

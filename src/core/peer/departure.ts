@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import type { ReplicaFact, NodeFacts } from '#model/facts.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
@@ -147,13 +146,12 @@ export function createDeparture(ctx: PeerContext, parts: Parts): Departure {
   }
 
   function evaluate(): void {
-    const isSupported = clusterSupports(ctx.state(), 8);
-    const isAnnounced = !isSupported || announce();
+    const isAnnounced = announce();
     if (phase === 'announcing') {
       const isLate = ctx.now() >= since + (ctx.leader() === null ? NO_MASTER_MS : ANNOUNCE_MS);
       const isCovered = kind === 'shutdown' || parts.hasRestartLease();
-      if (!isSupported || isLate || (isAnnounced && isCovered && isVoteSettled(ctx, parts))) {
-        if (kind === 'shutdown') beginMoves(isSupported && isAnnounced);
+      if (isLate || (isAnnounced && isCovered && isVoteSettled(ctx, parts))) {
+        if (kind === 'shutdown') beginMoves(isAnnounced);
         else phase = 'ready';
       }
     }

@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { ReplicaFact, EpochFact, LinksFact, NodeFacts } from '#model/facts.ts';
 import type { Incarnation, MonoMs, NodeId } from '#model/ids.ts';
 import type { FactsDelta, FactsMessage } from '#model/message-schemas.ts';
@@ -132,7 +131,7 @@ export function createFactsSync(
   }
 
   function greetingDigest(peer: NodeId, isInTouch: boolean): FactsMessage {
-    if (!isLarge() || !clusterSupports(ctx.state(), 9)) return store.digest(false);
+    if (!isLarge()) return store.digest(false);
     if (!isInTouch || lacksFacts()) {
       if (ctx.now() >= greetingDigestAt) {
         greetingDigestAt = ctx.now() + GREETING_DIGEST_MS;

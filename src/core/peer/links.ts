@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { type LinksFact, MAX_LINKS, type NodeFacts } from '#model/facts.ts';
 import type { NodeId } from '#model/ids.ts';
 import { separatedWithout } from '../master/reach.ts';
@@ -9,7 +8,6 @@ import type { PeerContext } from './context.ts';
 // that lag behind its log. They guide the choice of voters and master, so errors cost availability, never safety. There
 // is no timer: membership's probes cause ticks often enough.
 
-const LINKS_VERSION = 10;
 const CHECK_EVERY_MS = 1000;
 /** Checks in a row that must fail, so that a reconnection or a local stall is never reported. */
 const FAILED_CHECKS = 4;
@@ -66,7 +64,7 @@ export function createLinks(
   }
 
   function check(): boolean {
-    if (ctx.now() < checkAt || !clusterSupports(ctx.state(), LINKS_VERSION)) return false;
+    if (ctx.now() < checkAt) return false;
     checkAt = ctx.now() + CHECK_EVERY_MS;
     const isLarge = ctx.peerCount() > ctx.config.membership.fullMeshPeers;
     const wanted = isLarge ? ctx.consensus().membership.voters : parts.monitored();

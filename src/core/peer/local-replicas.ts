@@ -1,9 +1,6 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { ReplicaFact } from '#model/facts.ts';
-import { SAFE_ROLLBACK_VERSION } from '#model/first-check.ts';
 import type { Generation } from '#model/generation.ts';
 import type { Incarnation, MonoMs, NodeId, TaskId, WallMs } from '#model/ids.ts';
-import { BACKUP_INCIDENT_VERSION } from '#model/incidents.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import type { Orders } from '../caretaker/types.ts';
@@ -27,7 +24,6 @@ import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
 import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
 import { taskAt } from '#model/task-update.ts';
-import { CAUSES_VERSION, FILLING_VERSION, START_QUEUE_VERSION, versionOf } from '#model/cause.ts';
 
 // Runs this machine's replicas: derives the desired set from the records and from a caretaker's orders, passes it to
 // core/reconcile, and renews the leases without which exclusive replicas must not run. The records are `current` once a
@@ -132,8 +128,6 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
   const provisional = createProvisional(self);
   const incidents = new IncidentQueue(self);
   let records: ClusterState | undefined;
-  const isUpgraded = (): boolean => records !== undefined && clusterSupports(records, 8);
-  const canReport = (): boolean => current && isUpgraded();
   let ranAlone = false;
   /** Undefined at first, so that the holder also learns that none of its adopted leases is wanted. */
   let claims: string | undefined;
@@ -176,19 +170,14 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
             outcome: effect.outcome,
             exitCode: effect.exitCode,
             error: effect.error,
-            ...(effect.run && isUpgraded() ? { run: effect.run } : {}),
+            ...(effect.run ? { run: effect.run } : {}),
           });
           break;
         case 'start-cost':
-          if (records && clusterSupports(records, START_QUEUE_VERSION) && isNewStartCost(records, effect))
-            out.push(effect);
+          if (records && isNewStartCost(records, effect)) out.push(effect);
           break;
         case 'incident':
-          if (
-            effect.incident.kind !== 'backup-failed' ||
-            (records && clusterSupports(records, BACKUP_INCIDENT_VERSION))
-          )
-            incidents.add(effect.incident, now, wall);
+          incidents.add(effect.incident, now, wall);
           break;
         case 'released':
           if (!staying.has(leaseText(effect.key))) hold(holder.released(effect.key, now));
@@ -233,7 +222,6 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         spec,
         exclusive: isExclusive(task.spec),
         ...(spec.stack !== undefined && { startRank: rankOf(task) }),
-        ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
         ...(spec.restart.policy === 'no' && spec.stack !== undefined && isAwaited(state, spec) && { isAwaited: true }),
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
         ...(record.state.base === undefined ? {} : { base: record.state.base }),
@@ -282,7 +270,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     adopted = [];
     work();
     while (stepped) updateRenewals();
-    const report = canReport() ? incidents.take(now) : undefined;
+    const report = current ? incidents.take(now) : undefined;
     if (report !== undefined) out.push({ type: 'incident', report });
     const effects = out;
     out = [];
@@ -324,11 +312,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         if (leader === null) current = false;
         hold(holder.master(leader, now));
       }),
-    runtimeEvent: (event, at, wallAt) =>
-      turn(at, wallAt, () => {
-        // An older master would move the task without its newest data.
-        run(event.type === 'start-failed' && !isUpgraded() ? { ...event, machineFault: false } : event);
-      }),
+    runtimeEvent: (event, at, wallAt) => turn(at, wallAt, () => run(event)),
     incidentApplied: (report, at) => incidents.applied(report, at),
     setStarting: (isStarting) => {
       isAgentStarting = isStarting;
@@ -367,18 +351,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         run({ type: 'tick' });
       }),
     nextWake: () =>
-      earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
-    facts: () => {
-      const state = records;
-      if (state !== undefined && clusterSupports(state, FILLING_VERSION)) return reconcile.facts();
-      if (state !== undefined && clusterSupports(state, CAUSES_VERSION))
-        return reconcile
-          .facts()
-          .map(({ cause, ...fact }) => (cause && clusterSupports(state, versionOf(cause)) ? { ...fact, cause } : fact));
-      const withoutCause = reconcile.facts().map(({ cause: _, ...fact }) => fact);
-      if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return withoutCause;
-      const known = withoutCause.map(({ hasServed: _, ...fact }) => fact);
-      return isUpgraded() ? known : known.map(({ specVersion: _, ...fact }) => fact);
-    },
+      earlier(earlier(holder.nextWake(), reconcile.nextWake()), current ? incidents.nextWake() : undefined),
+    facts: () => reconcile.facts(),
   };
 }

@@ -1,15 +1,9 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { type MonoMs, monoMs } from '#model/ids.ts';
 import { leaseText } from '../lease/keys.ts';
 import { asHolder, termsOf } from '../lease/terms.ts';
 import type { LeaseKey } from '../lease/types.ts';
-import {
-  beginRestartLease,
-  OVERLOAD_LEASE_MS,
-  OVERLOAD_LEASE_VERSION,
-  restartLeases,
-} from '../state/restart-leases.ts';
+import { beginRestartLease, OVERLOAD_LEASE_MS, restartLeases } from '../state/restart-leases.ts';
 import type { PeerContext } from './context.ts';
 import type { LocalReplicas } from './local-replicas.ts';
 
@@ -53,7 +47,7 @@ export function createOverloadLease(ctx: PeerContext, { id, leases, extend, repo
   /** A length that the user has configured is never exceeded for this, and a machine that is alone needs no renewals. */
   function isAllowed(): boolean {
     const state = ctx.state();
-    return state.peers.size > 1 && state.cluster?.lease === undefined && clusterSupports(state, OVERLOAD_LEASE_VERSION);
+    return state.peers.size > 1 && state.cluster?.lease === undefined;
   }
 
   function isNextDue(keys: readonly LeaseKey[]): boolean {

@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import type { LogIndex, MonoMs, NodeId, TaskId, Term, WallMs } from '#model/ids.ts';
 import { isAffected } from '#model/machine-faults.ts';
 import { createRng } from '#model/random.ts';
@@ -19,7 +18,6 @@ import { createCaretaking } from './caretaking.ts';
 import type { PeerContext } from './context.ts';
 import { createControllers } from './controllers.ts';
 import { createDeparture } from './departure.ts';
-import { raftMessageFor } from './earlier-versions.ts';
 import { createEffectDispatch, type EffectDispatch } from './effect-dispatch.ts';
 import { createEpochs } from './epochs.ts';
 import { createEventRouter } from './event-router.ts';
@@ -67,7 +65,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     incarnation: options.incarnation,
     config: config.membership,
     seed: `${options.seed}/membership`,
-    relay: () => (clusterSupports(state, 9) ? leader : null),
+    relay: () => leader,
   });
   const consensus = createConsensus(
     {
@@ -261,8 +259,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       case 'send': {
         if (tieBreaker.isIsolated()) return;
         const { epoch } = epochs.epochField();
-        const known = raftMessageFor(facts.all.get(effect.to)?.wireVersion, effect.message);
-        const message = epoch === undefined ? known : { ...known, epoch };
+        const message = epoch === undefined ? effect.message : { ...effect.message, epoch };
         return ctx.emit({ type: 'send', to: effect.to, afterPersist: effect.afterPersist, channel: 'raft', message });
       }
       case 'committed':

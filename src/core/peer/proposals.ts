@@ -10,7 +10,7 @@ import { clientFailure, type Origin, type Requests } from './requests.ts';
 import type { ClientProposal, ClientResult } from './types.ts';
 import type { LocalReplicasEffect } from './local-replicas.ts';
 import { VERSION_SETTING } from '#model/cluster-version.ts';
-import { checkProposal } from './version-gate.ts';
+import { checkProposal, firstRaise } from './version-gate.ts';
 import type { Catalog } from '../state/types.ts';
 import type { VoterChange } from '../master/pair.ts';
 
@@ -33,6 +33,11 @@ const isMasterOnly = (catalog: Catalog, command: Command): boolean =>
 
 /** The request id of a command whose sender awaits no reply. */
 const NO_REPLY = 0;
+
+interface Proposed {
+  readonly command: Command;
+  readonly origin: Origin;
+}
 
 export interface Proposals {
   propose(commands: readonly Command[], origin: Origin): void;
@@ -110,8 +115,11 @@ export function createProposals(
     return undefined;
   }
 
-  function append(batch: readonly { readonly command: Command; readonly origin: Origin }[]): void {
-    const proposals = batch.flatMap(({ command, origin }) => {
+  function append(batch: readonly Proposed[]): void {
+    // It may be in the log already. Then this one is refused as stale.
+    const raise = firstRaise(ctx.state(), ctx.self, ctx.wall());
+    const all: readonly Proposed[] = raise ? [{ command: raise, origin: { kind: 'master' } }, ...batch] : batch;
+    const proposals = all.flatMap(({ command, origin }) => {
       const bytes = checked(command, origin);
       if (bytes === undefined) return [];
       const proposalId = requests.proposed(origin);
@@ -168,7 +176,7 @@ export function createProposals(
       if (leader === ctx.self)
         return append(asked.map(({ requestId, command }) => ({ command, origin: { kind: 'client', requestId } })));
       for (const { requestId, command } of asked) {
-        // An older master would drop the message without an answer.
+        // A master of the previous release would drop the message without an answer.
         if (checked(command, { kind: 'client', requestId }) === undefined) continue;
         if (leader !== null) control(ctx, leader, { type: 'propose', requestId, command });
         else reply(requestId, clientFailure('no-master', 'no master is known here now'));

@@ -9,7 +9,6 @@ import type { ReplicaId, DesiredReplica, PresentReplica } from '../reconcile/typ
 import { nextBase } from '../state/apply-data.ts';
 import { hasLost } from '../state/provisional.ts';
 import type { ClusterState } from '../state/types.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
 import { taskAt } from '#model/task-update.ts';
 
 // Tracks this machine's provisional replicas: those ordered, outside the log, by the caretaker of a partition without a
@@ -124,7 +123,6 @@ export function createProvisional(self: NodeId): Provisional {
             spec: task.spec,
             exclusive: false,
             isSuccessor: true,
-            ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
             ...(base === undefined ? {} : { base }),
           });
         }

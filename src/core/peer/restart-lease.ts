@@ -1,4 +1,3 @@
-import { clusterSupports } from '#model/cluster-version.ts';
 import { NO_DEADLINE } from '#model/boot-protocol.ts';
 import { type MonoMs, monoMs } from '#model/ids.ts';
 import { holderLeaseMs } from '../lease/keys.ts';
@@ -9,7 +8,6 @@ import {
   beginRestartLease,
   endRestartLease,
   RESTART_LEASE_MS,
-  RESTART_LEASE_VERSION,
   restartLeaseIds,
   restartLeases,
 } from '../state/restart-leases.ts';
@@ -81,7 +79,7 @@ export function createRestartLease(ctx: PeerContext, parts: LeaseParts & Unlimit
     begin() {
       const state = ctx.state();
       const keys = leases.leased();
-      if (wanted || keys.length === 0 || state.peers.size < 2 || !clusterSupports(state, RESTART_LEASE_VERSION)) return;
+      if (wanted || keys.length === 0 || state.peers.size < 2) return;
       const { clockRateError } = asHolder(ctx.config.lease, termsOf(state.cluster));
       wanted = { keys, deadline: monoMs(Math.floor(ctx.now() + RESTART_LEASE_MS * (1 - clockRateError))) };
     },

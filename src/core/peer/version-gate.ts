@@ -1,8 +1,8 @@
-import { clusterVersion, VERSION_SETTING } from '#model/cluster-version.ts';
+import { clusterVersion, PREVIOUS_RELEASE, VERSION_SETTING } from '#model/cluster-version.ts';
 import { decodeCommand } from '#model/command-codec.ts';
-import type { ApplyResult } from '#model/commands.ts';
+import type { ApplyResult, Command } from '#model/commands.ts';
 import type { NodeFacts } from '#model/facts.ts';
-import type { NodeId } from '#model/ids.ts';
+import type { NodeId, WallMs } from '#model/ids.ts';
 import { whyUnsupported } from '#model/released/commands.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -21,7 +21,7 @@ export function checkProposal(state: ClusterState, bytes: Uint8Array): Extract<A
   if (error !== undefined) return { ok: false, code: 'refused', reason: `invalid command: ${error}` };
   // A peer that has just joined does not know the version yet; the master checks again.
   if (state.cluster === undefined) return undefined;
-  const reason = whyUnsupported(clusterVersion(state), command);
+  const reason = whyUnsupported(state, command);
   return reason === undefined ? undefined : { ok: false, code: 'refused', reason };
 }
 
@@ -40,16 +40,29 @@ export function upgradeBlockers(
   );
 }
 
-/** Raises the cluster version once every member supports this release's. */
+const raiseTo = (version: number, by: NodeId, at: WallMs): Command => ({
+  type: 'setting.set',
+  by,
+  at,
+  key: VERSION_SETTING,
+  value: `${version}`,
+});
+
+const isBelowPrevious = (state: ClusterState): boolean =>
+  state.cluster !== undefined && clusterVersion(state) < PREVIOUS_RELEASE.records;
+
+/** The entry that must come before any other from this release, in a cluster that has skipped the previous one. */
+export const firstRaise = (state: ClusterState, by: NodeId, at: WallMs): Command | undefined =>
+  isBelowPrevious(state) ? raiseTo(PREVIOUS_RELEASE.records, by, at) : undefined;
+
+/** Raises the cluster version to the previous release's at once, and to this release's once every member supports it. */
 export const versionController: LeaderController = {
   name: 'cluster-version',
   isActive: (state) => state.cluster !== undefined && clusterVersion(state) < RECORDS_VERSION,
   create: () => (ctx) => {
+    const first = firstRaise(ctx.state, ctx.self, ctx.wall);
+    if (first !== undefined) return { commands: [first] };
     if (upgradeBlockers(ctx.state, ctx.facts, ctx.isAlive).length > 0) return {};
-    return {
-      commands: [
-        { type: 'setting.set', by: ctx.self, at: ctx.wall, key: VERSION_SETTING, value: `${RECORDS_VERSION}` },
-      ],
-    };
+    return { commands: [raiseTo(RECORDS_VERSION, ctx.self, ctx.wall)] };
   },
 };

@@ -262,7 +262,7 @@ const hasLateChecks = ({ phase, health, healthLateSince }: Replica): boolean =>
 /** The task's own check, or else its image's. */
 export function healthCheckOf({ desired, imageHealthCheck }: Replica): HealthCheck | undefined {
   if (desired === undefined) return undefined;
-  return desired.spec.healthCheck ?? (desired.ignoreImageHealth ? undefined : imageHealthCheck);
+  return desired.spec.healthCheck ?? imageHealthCheck;
 }
 
 /** What a replica reports while it waits in the start queue. */

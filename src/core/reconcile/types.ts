@@ -23,8 +23,6 @@ export interface DesiredReplica extends LeaseKey {
   readonly exclusive: boolean;
   /** The backup its data begins with, unless this machine has newer data of it. Absent: no backup, or no data yet. */
   readonly base?: DataBase;
-  /** Set while the cluster version is too low for a task to turn its image's HEALTHCHECK off. */
-  readonly ignoreImageHealth?: true;
   /** Another task waits for it to complete. Set only where the restart policy is `no`. */
   readonly isAwaited?: true;
   /** It takes over from a replica that was lost or moved. */

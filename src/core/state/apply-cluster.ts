@@ -9,7 +9,7 @@ import { OWN_GRANTS_VERSION } from './host-grants.ts';
 import { OK, refused } from './results.ts';
 import { forgetSavedAtShutdown } from './shutdown.ts';
 import type { Change, ClusterState, CommandOf } from './types.ts';
-import { clusterSupports, clusterVersion, VERSION_SETTING } from '#model/cluster-version.ts';
+import { logHasReached, clusterVersion, VERSION_SETTING } from '#model/cluster-version.ts';
 
 // Applies the log's commands for the cluster record, peers, invitations and settings. Deterministic on every peer.
 
@@ -135,7 +135,7 @@ export function invitationAdd(change: Change, { invitation }: CommandOf<'invitat
   if (change.state.invitations.has(invitation.id))
     return refused('already_exists', 'an invitation with this id exists');
   const { invitations } = change.state;
-  const trustsClock = !clusterSupports(change.state, EXPIRY_VERSION) || invitations.size >= LIMITS.invitations;
+  const trustsClock = !logHasReached(change.state, EXPIRY_VERSION) || invitations.size >= LIMITS.invitations;
   const spent = [...invitations.values()].filter((i) => (trustsClock && i.expiresAt <= change.at) || i.usesLeft <= 0);
   for (const id of spent.map((i) => i.id).sort()) deleteInvitation(change, id);
   if (change.state.invitations.size >= LIMITS.invitations)
@@ -182,7 +182,7 @@ export function settingSet(change: Change, { key, value }: CommandOf<'setting.se
 function raiseVersion(change: Change, version: number): ApplyResult {
   if (change.state.cluster === undefined || !Number.isInteger(version) || version <= clusterVersion(change.state))
     return refused('stale', `the cluster is at version ${clusterVersion(change.state)}`);
-  if (version >= OWN_GRANTS_VERSION && !clusterSupports(change.state, OWN_GRANTS_VERSION)) migrateGrants(change);
+  if (version >= OWN_GRANTS_VERSION && !logHasReached(change.state, OWN_GRANTS_VERSION)) migrateGrants(change);
   change.state.cluster = { ...change.state.cluster, version };
   change.puts.set(CLUSTER_KEY, change.state.cluster);
   change.puts.set(VERSION_KEY, version);

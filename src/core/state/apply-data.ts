@@ -12,7 +12,7 @@ import {
   partsOfDataSet,
   type TakenBackup,
 } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { SAFE_ROLLBACK_VERSION } from '#model/first-check.ts';
 import { compareGeneration, formatGeneration, type Generation, sameGeneration } from '#model/generation.ts';
@@ -99,7 +99,7 @@ export function backupCommit(change: Change, command: CommandOf<'backup.commit'>
     return refused('refused', `the data of slot ${slot} of task ${task.spec.name} is not called ${set}`);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}: its task and its data were removed`);
   if (task === undefined && isFinalOfRemovedTask(known, taskId, backup)) {
-    const keep = clusterSupports(change.state, RETENTION_VERSION) ? LIMITS.backupsPerSet + 1 : known.backups.length;
+    const keep = logHasReached(change.state, RETENTION_VERSION) ? LIMITS.backupsPerSet + 1 : known.backups.length;
     return addNewest(change, { keep }, known, backup);
   }
   const reason = task === undefined ? 'its task was removed before' : `task ${task.spec.name} has fewer replicas now`;
@@ -129,7 +129,7 @@ function continuesDroppedSlot(
   const slot = task.slots[number];
   const newest = newestBackup(known);
   if (slot !== undefined && !(isAddedSlot(slot) && compareGeneration(generation, slot.generation) < 0)) return false;
-  if (!clusterSupports(state, 8) || task.spec.backup === undefined || newest === undefined) return false;
+  if (!logHasReached(state, 8) || task.spec.backup === undefined || newest === undefined) return false;
   if (known.id !== dataSetOf(task.spec.name, number) || known.taskId !== task.id) return false;
   if (generation.provisional !== undefined) return false;
   if (epochId !== undefined && epochId !== epochIdOf(state.cluster, generation.epoch)) return false;
@@ -138,12 +138,12 @@ function continuesDroppedSlot(
 }
 
 function takenOverBy(state: ClusterState, task: TaskRecord, { constraints: _, ...set }: DataSetRecord): DataSetRecord {
-  const constraints = clusterSupports(state, KNOWS_CONSTRAINTS) ? copyConstraintsOf(state, task) : [];
+  const constraints = logHasReached(state, KNOWS_CONSTRAINTS) ? copyConstraintsOf(state, task) : [];
   return { ...set, taskId: task.id, ...(constraints.length > 0 && { constraints }) };
 }
 
 export function dataSetOrNew(state: ClusterState, task: TaskRecord, id: DataSetId): DataSetRecord {
-  const origin = task.spec.stack !== undefined && clusterSupports(state, KNOWS_IMPORTS) && { importedAt: wallMs(0) };
+  const origin = task.spec.stack !== undefined && logHasReached(state, KNOWS_IMPORTS) && { importedAt: wallMs(0) };
   return state.dataSets.get(id) ?? { id, taskId: task.id, backups: [], branches: [], ...origin };
 }
 
@@ -178,7 +178,7 @@ export function backupWithRelease(change: Change, owner: TaskSlot, backup: Taken
 function dispositionOf(state: ClusterState, { task, slot }: TaskSlot, backup: TakenBackup): BackupDisposition {
   const { name, backup: policy } = task.spec;
   if (policy === undefined) return refused('refused', `task ${name} has no backup (any more)`);
-  if (backup.generation.epoch === 0 && clusterSupports(state, KNOWS_UNKNOWN_DATA))
+  if (backup.generation.epoch === 0 && logHasReached(state, KNOWS_UNKNOWN_DATA))
     return { branch: 'found on a disk that was rolled back, replaced or failing, or in a volume that no backup had' };
   // After two separate recoveries merge, the abandoned epoch may have issued the same generation number.
   const { epochId } = backup;
@@ -208,7 +208,7 @@ function dispositionOf(state: ClusterState, { task, slot }: TaskSlot, backup: Ta
   // The slot is not running while an operator chooses, so everything that this generation wrote predates the choice.
   if (newest.chosen && sameGeneration(newest.generation, generation))
     return {
-      branch: clusterSupports(state, SAFE_ROLLBACK_VERSION)
+      branch: logHasReached(state, SAFE_ROLLBACK_VERSION)
         ? LAST_WRITES
         : 'an operator chose another backup after it was written',
       replacedBy: newest.root,
@@ -333,7 +333,7 @@ export function backupDrop(
   { set, roots, all }: Pick<CommandOf<'backup.drop'>, 'set' | 'roots' | 'all'>,
 ): ApplyResult {
   const known = change.state.dataSets.get(set);
-  const isInVolume = activeVolume(change.state, set) !== undefined && clusterSupports(change.state, IN_PLACE_VERSION);
+  const isInVolume = activeVolume(change.state, set) !== undefined && logHasReached(change.state, IN_PLACE_VERSION);
   const owner = ownerOf(change.state, set);
   if (known === undefined && all && isInVolume && owner === undefined) {
     discardVolume(change, set);
@@ -374,7 +374,7 @@ export function backupChoose(change: Change, { set, root }: CommandOf<'backup.ch
 
 /** Whether the slot has run since its newest backup was taken or chosen. If so, choosing that backup is not a repeat. */
 const mayHaveNewerWrites = (state: ClusterState, newest: BackupRecord, owner: TaskSlot | undefined): boolean =>
-  clusterSupports(state, RECHOOSES) &&
+  logHasReached(state, RECHOOSES) &&
   owner !== undefined &&
   !(newest.chosen && sameGeneration(newest.generation, owner.slot.generation));
 

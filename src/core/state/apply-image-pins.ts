@@ -1,5 +1,5 @@
 import type { ApplyResult } from '#model/commands.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { currentPins, describeVersions, type ImagePin, LATE_DIGESTS_SINCE, MAX_PLATFORMS } from '#model/image-pin.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import { addEvent, putTask } from './change.ts';
@@ -23,7 +23,7 @@ export function taskPin(change: Change, { taskId, specVersion, pins }: CommandOf
   if (before.specVersion !== specVersion) return refused('stale', `task ${spec.name} was changed meanwhile`);
   const added = pins.filter(({ platform }) => !currentPins(spec).some((pin) => pin.platform === platform));
   const old = spec.imagePins ?? [];
-  const kept = clusterSupports(change.state, LATE_DIGESTS_SINCE) ? old.map((pin) => withDigest(pin, pins)) : old;
+  const kept = logHasReached(change.state, LATE_DIGESTS_SINCE) ? old.map((pin) => withDigest(pin, pins)) : old;
   if (added.length === 0 && kept.every((pin) => old.includes(pin))) return OK;
   const imagePins = [...new Map([...kept, ...added].map((pin) => [pin.platform, pin])).values()];
   if (imagePins.length > MAX_PLATFORMS) return refused('limit', `a task pins at most ${MAX_PLATFORMS} platforms`);

@@ -2,7 +2,7 @@ import { type BackupRecord, backupOf, type DataSetId } from '#model/backups.ts';
 import { PIN_CAUSES_VERSION, type PinCause } from '#model/kept-backups.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { LIMITS } from '#model/limits.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { REWRITES_VERSION } from '#model/rewrites.ts';
 import { thinnable, thinnedTimes, withInstants } from './backup-retention.ts';
 import { policyOfSet } from './apply-data.ts';
@@ -13,7 +13,7 @@ import { OK, refused } from './results.ts';
 
 /** The `cause` of a `backup.pin`, if the cluster can record it. */
 export const pinCause = (state: ClusterState, cause: PinCause | undefined): { readonly cause?: PinCause } =>
-  cause !== undefined && clusterSupports(state, PIN_CAUSES_VERSION) ? { cause } : {};
+  cause !== undefined && logHasReached(state, PIN_CAUSES_VERSION) ? { cause } : {};
 
 /** Applies `backup.pin`: retention never removes the backup. */
 export function backupPin(change: Change, { set, root, cause }: CommandOf<'backup.pin'>): ApplyResult {
@@ -43,7 +43,7 @@ export function backupThin(change: Change, { set, roots, by }: CommandOf<'backup
   const removed = thinnable(known, policy, change.at).filter((b) => roots.includes(b.root));
   if (removed.length === 0) return OK;
   const times = [...thinnedTimes(known, policy), ...removed.map(({ at }) => at)];
-  const tiers = clusterSupports(change.state, REWRITES_VERSION) ? policy?.tiers : undefined;
+  const tiers = logHasReached(change.state, REWRITES_VERSION) ? policy?.tiers : undefined;
   const backups = known.backups.filter((b) => !removed.includes(b));
   putDataSet(change, { ...known, backups, ...(tiers && { thinned: { tiers, times } }) });
   dropInstants(change, set, removed);

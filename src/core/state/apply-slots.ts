@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ApplyResult } from '#model/commands.ts';
 import { formatGeneration, type Generation, sameBase, sameGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -102,7 +102,7 @@ export function slotAssign(change: Change, command: CommandOf<'slot.assign'>): A
 /** Describes the slot's previous replica, for the restore report of the next one. */
 function previousOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): { readonly previous?: PreviousReplica } {
   const { state: slotState, generation } = slot;
-  if (task.spec.backup === undefined || slotState.kind !== 'closed' || !clusterSupports(state, RESTORE_REPORT_VERSION))
+  if (task.spec.backup === undefined || slotState.kind !== 'closed' || !logHasReached(state, RESTORE_REPORT_VERSION))
     return {};
   return {
     previous: { node: slotState.node, generation, ...(slotState.released && { released: slotState.released }) },

@@ -27,7 +27,7 @@ import { DOCKER_RESTARTS_VERSION, inheritReplicas, isService } from '#model/task
 import { definitionVersion, EDITED_MEANWHILE } from './definition-version.ts';
 import { featureRefusal } from './descriptors.ts';
 import { nextSpecVersion } from '#model/task-update.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { discardVolumesOf } from './replicated-volumes.ts';
 import { awaitFirstBackups, openTrash } from './trash.ts';
 import { granteeId, ownGrants } from './host-grants.ts';
@@ -191,7 +191,7 @@ export function taskUpdate(change: Change, { taskId, spec: proposed, basis }: Co
   const specVersion = nextSpecVersion(before);
   let after = decided(change, { ...before, spec, specVersion, slots }, forTask('updated', summary));
   for (const hook of change.state.catalog.hooks)
-    if (clusterSupports(change.state, hook.since)) after = hook.onTaskUpdate?.(change, before, after) ?? after;
+    if (logHasReached(change.state, hook.since)) after = hook.onTaskUpdate?.(change, before, after) ?? after;
   putTask(change, before, after.specVersion === before.specVersion ? after : withoutCompletion(after));
   addEvent(change, 'task.updated', spec.name, `task ${spec.name}: ${summary}`);
   return OK;
@@ -275,7 +275,7 @@ export function taskDesire(change: Change, command: CommandOf<'task.desire'>, re
 
 /** Remembers that a service had completed, which its slots no longer show once it runs again. */
 function completionOf({ state }: Change, { spec, slots, decisions }: TaskRecord): Pick<TaskRecord, 'hasCompleted'> {
-  if (!isService(spec) || !clusterSupports(state, DOCKER_RESTARTS_VERSION)) return {};
+  if (!isService(spec) || !logHasReached(state, DOCKER_RESTARTS_VERSION)) return {};
   const isFinished = slots.length > 0 && slots.every((slot) => slot.state.kind === 'finished');
   // A stopped task keeps its ended slots through an update.
   const isSameDefinition =
@@ -298,7 +298,7 @@ export function taskRemove(change: Change, command: CommandOf<'task.remove'>, ca
   const verdict = change.state.verdicts.get(taskId);
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
   const stays = whySharedTaskStays(before, data === true);
-  if (stays !== undefined && clusterSupports(change.state, SHARED_VOLUMES_SINCE)) return refused('refused', stays);
+  if (stays !== undefined && logHasReached(change.state, SHARED_VOLUMES_SINCE)) return refused('refused', stays);
   const isInUse = change.isChecked ? undefined : whyFoldersStay(change.state, [before]);
   if (isInUse !== undefined) return refused('refused', isInUse);
   addTaskEvent(change, before.spec, undefined);

@@ -1,6 +1,6 @@
 import { BACKUP_CHECKS_VERSION, type Hold, MAX_HELD } from '#model/backup-checks.ts';
 import type { BackupRecord, ChunkId, DataSetRecord } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { LOSSES_VERSION, REWRITES_VERSION } from '#model/rewrites.ts';
 import { shrinkage } from './backup-drops.ts';
 import { watched } from './backup-losses.ts';
@@ -67,15 +67,15 @@ export interface NewBackup {
 export function withLossHolds(change: Change, set: DataSetRecord, { former, next, everyMs }: NewBackup): DataSetRecord {
   if (next.chosen) return afterRestore(set);
   if (former === undefined || former.root !== next.parent) return set;
-  if (clusterSupports(change.state, LOSSES_VERSION)) {
+  if (logHasReached(change.state, LOSSES_VERSION)) {
     const { lowMark, drop = '' } = shrinkage(set, former, next) ?? {};
     const isReported = (root: ChunkId): boolean => set.backups.some((one) => one.root === root && isHeldForLoss(one));
     const { watch, losses } = watched(watchFor(set), { former, next, everyMs, drop }, isReported);
     const advanced: DataSetRecord = { ...set, watch, ...(lowMark && { lowMark }) };
     return losses.reduce((all, { root, ...held }) => withLossReported(change, all, root, held), advanced);
   }
-  if (!clusterSupports(change.state, BACKUP_CHECKS_VERSION)) return set;
+  if (!logHasReached(change.state, BACKUP_CHECKS_VERSION)) return set;
   const checked = holdIfShrunk(change, set, former, next);
-  if (!clusterSupports(change.state, REWRITES_VERSION)) return checked;
+  if (!logHasReached(change.state, REWRITES_VERSION)) return checked;
   return holdIfRewritten(change, checked, { former, next, everyMs });
 }

@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { FeatureCommand } from '#model/commands.ts';
 import { type Checked, Closed, Str } from '#model/record-schemas.ts';
 import { RECORD_SCHEMAS } from '#model/records.ts';
@@ -26,7 +26,7 @@ export const importRecord = defineCommand({
     const kind = state.catalog.records.get(prefix);
     if (
       kind?.exportedSince === undefined ||
-      !clusterSupports(state, kind.exportedSince) ||
+      !logHasReached(state, kind.exportedSince) ||
       id === '' ||
       !kind.check(value).ok
     )

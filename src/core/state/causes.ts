@@ -1,24 +1,24 @@
 import { CAUSES_VERSION, describeMove, type MoveCause } from '#model/cause.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { SlotRecord, SlotState } from '#model/records.ts';
-import { IDLE_TEXTS, moveCauseOf, releasedMoveText } from '#model/released/causes.ts';
+import { IDLE_TEXTS, moveCauseOf } from '#model/released/causes.ts';
 import type { ClusterState } from './types.ts';
 
-// Builds typed causes (model/cause.ts) and their texts, in a form that every peer at the cluster's version can read.
+// Builds typed causes (model/cause.ts) and their texts.
 
 export interface Explanation {
   readonly reason: string;
   readonly cause?: MoveCause | undefined;
 }
 
-/** The `cause` field to spread into a command or record. Empty if the cluster's version has no such field. */
+/** The `cause` field to spread into a command or record. Empty while a log from before that field is replayed. */
 export const causeField = <C>(state: ClusterState, cause: C | undefined): { readonly cause?: C } =>
-  cause !== undefined && clusterSupports(state, CAUSES_VERSION) ? { cause } : {};
+  cause !== undefined && logHasReached(state, CAUSES_VERSION) ? { cause } : {};
 
-export function explainMove(state: ClusterState, cause: MoveCause, machine: string, detail?: string): Explanation {
-  const released = clusterSupports(state, CAUSES_VERSION) ? undefined : releasedMoveText(cause, machine, detail);
-  return { cause, reason: released ?? describeMove(cause, machine, detail) };
-}
+export const explainMove = (cause: MoveCause, machine: string, detail?: string): Explanation => ({
+  cause,
+  reason: describeMove(cause, machine, detail),
+});
 
 /** Undefined unless the slot is closed. */
 export const closeCause = (state: ClusterState, slot: SlotRecord): MoveCause | undefined =>

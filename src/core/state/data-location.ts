@@ -1,5 +1,5 @@
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { sameGeneration } from '#model/generation.ts';
 import type { NodeId } from '#model/ids.ts';
 import { MEMBER_VOLUMES, unprotectedPaths } from '#model/image-volumes.ts';
@@ -112,7 +112,7 @@ function placesOf(
 /** The machines that have the data which an operator has replaced. */
 function restoresInPlaceOn(state: ClusterState, task: TaskRecord, slot: SlotRecord): readonly NodeId[] | undefined {
   if (task.spec.replication !== undefined) return reusableVolume(state, dataSetOf(task.spec.name, slot.slot))?.inSync;
-  const last = clusterSupports(state, IN_PLACE_VERSION) ? lastHolder(task, slot) : undefined;
+  const last = logHasReached(state, IN_PLACE_VERSION) ? lastHolder(task, slot) : undefined;
   return last && [last];
 }
 

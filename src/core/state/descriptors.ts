@@ -5,7 +5,7 @@ import type { ApplyHook, Change, ClusterState, CommandDescriptor, RecordDescript
 import type { TaskId } from '#model/ids.ts';
 import type { TaskSpec } from '#model/task-spec.ts';
 import type { Refusal } from './results.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 
 // Declares kinds of records and commands. One declaration covers storage, snapshots, validation, export and notices.
 
@@ -85,7 +85,7 @@ export interface StateExtension {
 /** The first objection of any feature to a new or updated task. */
 export function featureRefusal(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined {
   for (const hook of state.catalog.hooks) {
-    const refusal = clusterSupports(state, hook.since) ? hook.checkTask?.(state, id, spec) : undefined;
+    const refusal = logHasReached(state, hook.since) ? hook.checkTask?.(state, id, spec) : undefined;
     if (refusal !== undefined) return refusal;
   }
   return undefined;
@@ -107,7 +107,7 @@ export function isAway(...args: Parameters<NonNullable<ApplyHook['isAway']>>): b
 }
 
 export const seedsOfFeatures = (state: ClusterState): string[] =>
-  state.catalog.hooks.flatMap((hook) => (clusterSupports(state, 9) && hook.seedsInUse?.(state)) || []);
+  state.catalog.hooks.flatMap((hook) => (logHasReached(state, 9) && hook.seedsInUse?.(state)) || []);
 
 /** Names whatever features have listening on this TCP port of every machine. */
 export const portOwners = (state: ClusterState, port: number): string[] =>

@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { ReplicaFact } from '#model/facts.ts';
 import { repositoryOf } from '#model/image-reference.ts';
 import { OPERATIONS_VERSION } from '#model/operations.ts';
@@ -62,7 +62,7 @@ export function exposureOf(
   if (networkMode(spec) === 'none') return undefined;
   if (networkMode(spec) === 'host') return "its machine's network";
   // Machines of earlier releases close only the ports that all machines publish.
-  const isFiltered = clusterSupports(state, OPERATIONS_VERSION) && spec.networks !== undefined;
+  const isFiltered = logHasReached(state, OPERATIONS_VERSION) && spec.networks !== undefined;
   if (isOnLan(spec) && !isFiltered) return 'its LAN address';
   const port = spec.ports.find((one) => !isOnEveryMachine(one));
   // Nothing is filtered on a machine whose service network is off.

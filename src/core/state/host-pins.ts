@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { pinningHostPaths, withoutReadData } from '#model/host-access.ts';
 import { overlaps } from '#model/host-paths.ts';
 import type { NodeId } from '#model/ids.ts';
@@ -40,7 +40,7 @@ export function pinningPaths(spec: TaskSpec): string[] {
 }
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
-  const pinning = clusterSupports(change.state, READ_PINS_VERSION) ? spec : { ...spec, ...withoutReadData(spec) };
+  const pinning = logHasReached(change.state, READ_PINS_VERSION) ? spec : { ...spec, ...withoutReadData(spec) };
   pinPaths(change, { task: spec.name, slot, node }, pinningPaths(pinning));
 }
 
@@ -54,7 +54,7 @@ export function pinPaths(
   if (written.length === 0) return;
   // Earlier paths stay, since a rollback may return to them.
   const paths = [...new Set([...written, ...(before?.node === node ? before.paths : [])])].slice(0, MAX_PATHS);
-  const stack = clusterSupports(change.state, 11) ? taskNamed(change.state, task)?.spec.stack : undefined;
+  const stack = logHasReached(change.state, 11) ? taskNamed(change.state, task)?.spec.stack : undefined;
   hostPins.put(change, id, { task, node, paths, index: change.index, ...(stack !== undefined && { stack }) });
   const all = hostPins.all(change.state);
   if (all.size <= LIMITS.dataSets) return;

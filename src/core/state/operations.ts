@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import type { NodeId } from '#model/ids.ts';
 import { OPERATIONS_VERSION, type OperationKind } from '#model/operations.ts';
@@ -103,7 +103,7 @@ export function operationRefusal(state: ClusterState, command: Command): Refusal
   const conflict = conflictsOf(state, claim).find(
     ({ id, kind }) =>
       !command.commits?.some((own) => id === replacementId(kind, own)) &&
-      (clusterSupports(state, OPERATIONS_VERSION) || CONFLICTS[claim.kind][kind] === 'always'),
+      (logHasReached(state, OPERATIONS_VERSION) || CONFLICTS[claim.kind][kind] === 'always'),
   );
   return conflict && refused('refused', describeConflict(conflict));
 }

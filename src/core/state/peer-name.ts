@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { Closed, Str, Whole } from '#model/record-schemas.ts';
 import type { PeerRecord } from '#model/records.ts';
@@ -14,7 +14,7 @@ export const formerNames = defineRecord({
 });
 
 export function rememberName(change: Change, { nodeId, name }: PeerRecord): void {
-  if (!clusterSupports(change.state, 11)) return;
+  if (!logHasReached(change.state, 11)) return;
   formerNames.put(change, nodeId, { name, index: change.index });
   const newestFirst = [...formerNames.all(change.state)].sort(([, a], [, b]) => b.index - a.index);
   for (const [id] of newestFirst.slice(MAX_FORMER_NAMES)) formerNames.delete(change, id);

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { type BackupRecord, type DataSetId, type DataSetRecord, newestBackup, partsOfDataSet } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { LIMITS } from '#model/limits.ts';
 import { ChunkIdSchema, Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
@@ -114,7 +114,7 @@ export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord 
  */
 export function reusableVolume(state: ClusterState, set: DataSetId): VolumeRecord | undefined {
   const volume = replicatedVolumes.get(state, set);
-  if (volume === undefined || !clusterSupports(state, IN_PLACE_VERSION)) return undefined;
+  if (volume === undefined || !logHasReached(state, IN_PLACE_VERSION)) return undefined;
   if (volume.damage !== undefined || volume.epochId !== (state.cluster?.epochId ?? '')) return undefined;
   const isSuperseded = volume.active !== undefined && activeVolume(state, set) === undefined;
   return isSuperseded || volume.base !== undefined ? volume : undefined;

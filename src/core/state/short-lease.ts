@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
 import { writesSharedStorage } from '#model/shares.ts';
 import { ownDataVolumes } from '#model/task-mounts.ts';
@@ -33,7 +33,7 @@ const isStateless = ({ spec, imageVolumes }: TaskRecord): boolean =>
 
 /** Whether a successor needs nothing from the machine of its predecessor. */
 export const needsNoData = (state: ClusterState, task: TaskRecord): boolean =>
-  isAddressHolder(task) || (isExclusive(task.spec) && isStateless(task) && clusterSupports(state, STATELESS_VERSION));
+  isAddressHolder(task) || (isExclusive(task.spec) && isStateless(task) && logHasReached(state, STATELESS_VERSION));
 
 /** For the record of a slot's next generation. Replication, and so `shortLeaseMs`, exists since records version 9. */
 export function shortLeaseFor(
@@ -42,7 +42,7 @@ export function shortLeaseFor(
   slot: SlotRecord,
 ): Pick<SlotRecord, 'shortLeaseMs' | 'addressExtensionMs'> {
   const { replication, onNodeLoss } = (groupOwner(state, task.spec) ?? task).spec;
-  const isCurrent = clusterSupports(state, 11);
+  const isCurrent = logHasReached(state, 11);
   const losesNothing = replication !== undefined || (isCurrent && needsNoData(state, task));
   // A length that the user has configured holds for every task.
   const isShort = losesNothing && onNodeLoss !== 'wait' && state.cluster?.lease === undefined;

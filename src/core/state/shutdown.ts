@@ -1,4 +1,4 @@
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import type { NodeId } from '#model/ids.ts';
 import { putPeer, putTask, withSlot } from './change.ts';
 import type { Change, ClusterState } from './types.ts';
@@ -24,7 +24,7 @@ export function forgetSavedAtShutdown(change: Change, node: NodeId): void {
 /** An operator no longer expects the machine back from its shutdown. From now on it counts as failed. */
 export function abandonShutdown(change: Change, node: NodeId): void {
   const peer = change.state.peers.get(node);
-  if (peer?.maintenance !== 'shutdown' || !clusterSupports(change.state, SHUTDOWN_WAIT_VERSION)) return;
+  if (peer?.maintenance !== 'shutdown' || !logHasReached(change.state, SHUTDOWN_WAIT_VERSION)) return;
   const { maintenance: _maintenance, ...record } = peer;
   putPeer(change, record);
   forgetSavedAtShutdown(change, node);

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { type ChunkId, completedAt, type DataSetId, dataSetOf, newestBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { replacesImage } from '#model/image-pin.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import { isOffsiteOnly, TaskSpec } from '#model/task-spec.ts';
@@ -85,7 +85,7 @@ export function addStackEvent(change: Change, stack: string, draft: EventDraft):
   const { state, index } = change;
   const earlier = eventsOf(state, stack);
   const last = earlier.at(-1);
-  if (!clusterSupports(state, STACK_EVENTS_VERSION) || last?.index === index) return;
+  if (!logHasReached(state, STACK_EVENTS_VERSION) || last?.index === index) return;
   const { specs = presentSpecs(state, stack), data = newestData(state, dataSetsOfSpecs(specs)), ...about } = draft;
   const digests = specs.map((spec) => {
     const digest = digestOf(spec);

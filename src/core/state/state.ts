@@ -25,7 +25,7 @@ import { refused } from './results.ts';
 import type { Applied, Change, ClusterState, ReadCommand } from './types.ts';
 import { readEntry } from './read-entry.ts';
 import { autoRemove } from './auto-remove.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { operationRefusal } from './operations.ts';
 
 // The replicated state machine (Ongaro & Ousterhout 2014, section 2): the log's commands, applied in order, give every
@@ -129,8 +129,7 @@ function run(change: Change, command: Command): ApplyResult {
   if (settled !== undefined) return settled;
   const result = HANDLERS[command.type](change, command as never);
   if (!result.ok) return result;
-  for (const hook of change.state.catalog.hooks)
-    if (clusterSupports(change.state, hook.since)) hook.run(change, command);
+  for (const hook of change.state.catalog.hooks) if (logHasReached(change.state, hook.since)) hook.run(change, command);
   updateReplacements(change, command);
   return result;
 }

@@ -1,5 +1,5 @@
 import type { BackupRecord, BranchRecord, ChunkId, DataSetRecord, TakenBackup } from '#model/backups.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { logHasReached } from '#model/cluster-version.ts';
 import { isLossOf } from '#model/failovers.ts';
 import { type Generation, sameGeneration } from '#model/generation.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -15,7 +15,7 @@ import type { Change, ClusterState } from './types.ts';
 /** A machine that is away for more restores than this brings its last writes back as lost writes. */
 const MAX_REPLACED_GENERATIONS = 8;
 
-export const hasUndoPoints = (state: ClusterState): boolean => clusterSupports(state, UNDO_POINTS_VERSION);
+export const hasUndoPoints = (state: ClusterState): boolean => logHasReached(state, UNDO_POINTS_VERSION);
 
 /** Whether it is an undo point that neither a pin nor a running restore needs. */
 export const mayExpire = (state: ClusterState, { isUndoPoint, pinned, root }: BranchRecord): boolean =>

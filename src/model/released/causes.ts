@@ -3,19 +3,12 @@ import type { EndCause, IdleCause, MoveCause, ReplicaCause } from '../cause.ts';
 import type { NodeId } from '../ids.ts';
 import type { PeerRecord } from '../records.ts';
 
-// Before records version 10 a text stood for a cause. These texts are frozen: they are in stored records, older peers and clients match
-// them, and a cluster below version 10 can record nothing else. Each reader takes the recorded cause if there is one.
+// Before records version 10 a text stood for a cause. These texts are frozen: they are in stored records.
+// Each reader takes the recorded cause if there is one.
 
 const UNRENEWED = ' has stopped renewing the lease, and may not reach the master';
 const LEASE_RELEASED = ' gave it up, proven dead';
 export const IDLE_TEXTS = { new: 'new', retired: 'no machine needs this replica' } as const;
-
-/** The text by which older masters recognise the cause. Undefined if they do not decide on it. */
-export function releasedMoveText(cause: MoveCause, machine: string, detail = ''): string | undefined {
-  if (cause.kind === 'fault') return `${machine} has a fault (${cause.fault}): ${detail}`;
-  if (cause.kind === 'unrenewed') return `${machine}${UNRENEWED}`;
-  return cause.kind === 'lease-released' ? `${machine}${LEASE_RELEASED}` : undefined;
-}
 
 /** Of a closed slot or of an assignment. */
 export function moveCauseOf(

@@ -1,4 +1,5 @@
 import type { TSchema } from 'typebox';
+import { clusterVersion, type HasCluster, PREVIOUS_RELEASE } from '../cluster-version.ts';
 import { decodeCommand, encodeCommand } from '../command-codec.ts';
 import { COMMAND_VERSION, type Command } from '../commands.ts';
 import { nodeId, taskId, wallMs } from '../ids.ts';
@@ -8,25 +9,13 @@ import { RECORDS_VERSION } from '../wire.ts';
 import commandsV7 from './commands-v7.json' with { type: 'json' };
 import { misfits } from './misfit.ts';
 import type { SchemaSet } from './schema-set.ts';
-import { version8 } from './v8.ts';
-import { version9 } from './v9.ts';
-import { version10 } from './v10.ts';
-import { version11 } from './v11.ts';
-import { version12 } from './v12.ts';
-import { version13 } from './v13.ts';
 import { version14 } from './v14.ts';
 
-// The schemas of each released records version, frozen. Checking a command against them finds every new command, new field and
-// raised limit, so none of these needs a version check of its own.
+// The frozen schemas of the previous release. Checking a command against them finds every new command, new field and raised limit,
+// so none of these needs a version check of its own. The commands of version 7 serve only the replay of its logs.
 
 export const RELEASED: ReadonlyMap<number, () => SchemaSet> = new Map([
   [7, () => ({ commands: commandsV7, featureCommands: {}, records: {}, messages: {} })],
-  [8, version8],
-  [9, version9],
-  [10, version10],
-  [11, version11],
-  [12, version12],
-  [13, version13],
   [14, version14],
 ]);
 
@@ -65,8 +54,12 @@ export function unreadableAt(version: number, command: Command): string | undefi
   return rejectedField(schemas.records, key.split('/')[0] ?? '', value);
 }
 
-/** The reason to refuse a command at that cluster version, if there is one. */
-export function whyUnsupported(version: number, command: Command): string | undefined {
+/** The version at which a new command is applied: the master first raises a cluster that is below the previous release's. */
+const versionForNewCommands = (state: HasCluster): number => Math.max(clusterVersion(state), PREVIOUS_RELEASE.records);
+
+/** The reason to refuse a new command in that cluster, if there is one. */
+export function whyUnsupported(state: HasCluster, command: Command): string | undefined {
+  const version = versionForNewCommands(state);
   const field = unreadableAt(version, command);
   return field === undefined
     ? undefined
@@ -74,11 +67,11 @@ export function whyUnsupported(version: number, command: Command): string | unde
 }
 
 /** The same for a task that is not in a command yet, or that a command carries encrypted. */
-export function whySpecUnsupported(version: number, spec: TaskSpec): string | undefined {
-  if (version === RECORDS_VERSION) return undefined;
+export function whySpecUnsupported(state: HasCluster, spec: TaskSpec): string | undefined {
+  if (clusterVersion(state) === RECORDS_VERSION) return undefined;
   const update = { type: 'task.update', by: nodeId('any'), at: wallMs(0), taskId: taskId('any'), spec } as const;
   const decoded = decodeCommand(encodeCommand(update));
-  return decoded.ok ? whyUnsupported(version, decoded.command) : undefined;
+  return decoded.ok ? whyUnsupported(state, decoded.command) : undefined;
 }
 
 export const isFirstReleaseCommand = (type: string): boolean => Object.hasOwn(commandsV7, type);

@@ -2,6 +2,7 @@ import { chmod, rm } from 'node:fs/promises';
 import swagger from '@fastify/swagger';
 import Fastify from 'fastify';
 import { withNames } from '#core/state/peer-name.ts';
+import { isRetiredRelease } from '#model/cluster-version.ts';
 import { type ErrorCode, NotAllowed, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
 import type { ApiContext } from './context.ts';
@@ -84,6 +85,13 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
         details: error.details,
       },
     });
+  });
+  app.addHook('onRequest', async ({ headers }) => {
+    const version = /^task-org\/(\d+\.\d+\.\d+)/.exec(headers['user-agent'] ?? '')?.[1];
+    if (version !== undefined && isRetiredRelease(version))
+      throw new TaskOrgError('wrong_version', `this task-org (${version}) is too old for the peer (${ctx.version})`, {
+        hint: `install ${ctx.version} on this machine`,
+      });
   });
   app.setNotFoundHandler((request, reply) => {
     void reply.status(404).send({

@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Type } from 'typebox';
 import { backoffMs } from '#model/backoff.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
-import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
+import { TaskOrgError } from '#model/errors.ts';
 import type { NodeId } from '#model/ids.ts';
 import { checker, Whole } from '#model/record-schemas.ts';
 import type { Clock } from '#ports/clock.ts';
@@ -17,18 +17,11 @@ import { type FastListen, FastPort, type OnConnection } from './fast-port.ts';
 import { encodeTicket, TICKET_BYTES } from './greeting.ts';
 import { duplexOf } from './hand-over.ts';
 
-/** The first records version whose members need no port but the fast one. */
-export const FAST_PORT_VERSION = 10;
-
 /** Answers with an invitation to probe the fast port. */
 const METHOD_INVITE = 'fast.invite';
 /** Carries an invitation, which the receiver dials. The answer is one byte: 1 if it has connected. */
 const METHOD_DIAL = 'fast.dial';
 const METHOD_STREAM = 'fast.stream';
-
-/** Earlier releases have a port for each purpose, this far after the agent's. */
-const OLD_OFFSETS = { chunks: 1, images: 2, volumes: 3, chains: 4 } as const;
-export type Purpose = keyof typeof OLD_OFFSETS;
 
 /** It covers one lost SYN. */
 const DIAL_MS = 1500;
@@ -58,18 +51,11 @@ interface Known {
   recheckAt: number;
 }
 
-/** From a member's offer. It is used only if the member runs an earlier release. */
-interface Offered {
-  readonly host?: string;
-  readonly port: number;
-}
-
 interface Dependencies {
   readonly transport: Pick<Transport, 'request' | 'openStream' | 'hostOf' | 'connected'>;
   readonly listen: FastListen | undefined;
   readonly clock: Pick<Clock, 'mono'>;
   readonly log: Log;
-  readonly hasEarlierMembers: () => boolean;
 }
 
 /** Connections for bulk data between members, on the fastest path that works. See README.md. */
@@ -92,26 +78,21 @@ export class FastConnections implements FeatureService {
     return this.#known.get(member)?.path;
   }
 
-  /** Passes on connections whose TLS handshake names `identity`, until `signal` aborts. Returns what to offer. Throws unreachable. */
-  async expect(purpose: Purpose, identity: string, onConnection: OnConnection, signal?: AbortSignal): Promise<Offered> {
-    const { address, port } = await this.#port.open(this.#deps.hasEarlierMembers() ? OLD_OFFSETS[purpose] : undefined);
+  /** Passes on connections whose TLS handshake names `identity`, until `signal` aborts. Returns the port. Throws unreachable. */
+  async expect(identity: string, onConnection: OnConnection, signal?: AbortSignal): Promise<{ readonly port: number }> {
+    const { port } = await this.#port.open();
     if (!signal?.aborted) this.#port.expect(identity, onConnection, signal);
-    return ['::', '0.0.0.0'].includes(address) ? { port } : { host: address, port };
+    return { port };
   }
 
   /**
    * An address to dial, or a connection that the member has dialled. Undefined if neither works: use `openStream`, or a stream of the
    * feature's own. Throws if the member does not answer.
    */
-  async connect(member: NodeId, offered: Offered): Promise<TcpAddress | Duplex | undefined> {
+  async connect(member: NodeId): Promise<TcpAddress | Duplex | undefined> {
     const host = this.#deps.transport.hostOf(member);
     const known = this.#known.get(member);
-    if (host === undefined || known?.host !== host || known.path === 'outbound')
-      return await this.#check(member).catch((error: unknown) => {
-        if (host === undefined || toTaskOrgError(error).kind !== 'unknown_method') throw error;
-        this.#note(member, host, 'outbound');
-        return { host: offered.host ?? host, port: offered.port };
-      });
+    if (host === undefined || known?.host !== host || known.path === 'outbound') return await this.#check(member);
     this.#recheck(member);
     if (known.path !== 'inbound') return undefined;
     const socket = await this.#askToDial(member);

@@ -17,8 +17,6 @@ export const PORT_LIMITS = {
   expected: 4096,
 } as const;
 
-/** A port of an earlier release is closed this long after its last offer, which is valid no longer. */
-const OLD_PORT_MS = 10 * 60_000;
 const FAST_OFFSET = 1;
 const STRANGERS = '';
 
@@ -46,8 +44,7 @@ export class FastPort {
   readonly #listen: FastListen | undefined;
   readonly #isMemberHost: (host: string) => boolean;
   readonly #expected = { ticket: new Map<string, OnConnection>(), identity: new Map<string, OnConnection>() };
-  /** By offset from the agent's port. */
-  readonly #listeners = new Map<number, { readonly server: Promise<Server>; readonly expiry?: NodeJS.Timeout }>();
+  #server: Promise<Server> | undefined;
   /** By origin, oldest first. */
   readonly #pending = new Map<string, Set<Duplex>>();
   #strangers = { second: 0, count: 0 };
@@ -57,20 +54,17 @@ export class FastPort {
     this.#isMemberHost = isMemberHost;
   }
 
-  /** Listens `offset` ports after the agent's, or on any free one if that is taken. Throws unreachable. */
-  async open(offset = FAST_OFFSET): Promise<AddressInfo> {
+  /** Listens on the port after the agent's, or on any free one if that is taken. Throws unreachable. */
+  async open(): Promise<AddressInfo> {
     const listen = this.#listen;
     if (listen === undefined) throw new TaskOrgError('unreachable', 'this machine has no address to listen on');
-    const listener = this.#listeners.get(offset) ?? {
-      server: this.#bind(listen.host, listen.port && listen.port + offset).catch(() => this.#bind(listen.host, 0)),
-      ...(offset !== FAST_OFFSET && { expiry: setTimeout(() => this.#unbind(offset), OLD_PORT_MS).unref() }),
-    };
-    this.#listeners.set(offset, listener);
-    listener.expiry?.refresh();
+    this.#server ??= this.#bind(listen.host, listen.port && listen.port + FAST_OFFSET).catch(() =>
+      this.#bind(listen.host, 0),
+    );
     try {
-      return (await listener.server).address() as AddressInfo;
+      return (await this.#server).address() as AddressInfo;
     } catch (cause) {
-      this.#unbind(offset);
+      this.#unbind();
       throw new TaskOrgError('unreachable', 'cannot listen on the fast port', { cause });
     }
   }
@@ -119,7 +113,7 @@ export class FastPort {
   }
 
   close(): void {
-    for (const offset of this.#listeners.keys()) this.#unbind(offset);
+    this.#unbind();
     for (const pending of this.#pending.values()) for (const socket of pending) socket.destroy();
   }
 
@@ -130,11 +124,9 @@ export class FastPort {
     return server.on('error', () => {}).unref();
   }
 
-  #unbind(offset: number): void {
-    const listener = this.#listeners.get(offset);
-    this.#listeners.delete(offset);
-    clearTimeout(listener?.expiry);
-    listener?.server.then((server) => server.close()).catch(() => {});
+  #unbind(): void {
+    this.#server?.then((server) => server.close()).catch(() => {});
+    this.#server = undefined;
   }
 
   /** A member's address has no limit on its rate, which a stranger behind the same NAT could use up. */

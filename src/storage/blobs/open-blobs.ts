@@ -60,7 +60,7 @@ export async function openBlobs(
   await rm(scratchDir, { recursive: true, force: true });
   const store = openChunkStore(chunkOptions);
   const trees = openTrees(chunkOptions);
-  const direct = createDirectChannel({ ...deps, purpose: 'chunks', chunks: store, method: METHOD_DIRECT });
+  const direct = createDirectChannel({ ...deps, chunks: store, method: METHOD_DIRECT });
   const exchange = createChunkExchange({ transport, store, trees, clock, direct });
 
   async function temporary(dataKeys: readonly Uint8Array[]) {

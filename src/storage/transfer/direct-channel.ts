@@ -55,14 +55,13 @@ interface CachedOffer {
 export function createDirectChannel(deps: {
   readonly transport: Pick<Transport, 'request' | 'hostOf'>;
   readonly fast: Pick<FastConnections, 'connect' | 'expect'>;
-  readonly purpose: 'chunks' | 'images';
   readonly chunks: DirectChunks;
   readonly clock: Pick<Clock, 'mono'>;
   /** The RPC method that asks for an offer. */
   readonly method: string;
   readonly log?: Log;
 }): DirectChannel {
-  const { transport, fast, purpose, chunks, clock, method, log = SILENT_LOG } = deps;
+  const { transport, fast, chunks, clock, method, log = SILENT_LOG } = deps;
   const offers = new Map<NodeId, CachedOffer>();
   const take: TakeConnection = (handover) => chunks.takeConnection(handover, AbortSignal.timeout(TAKE_MS));
 
@@ -91,7 +90,7 @@ export function createDirectChannel(deps: {
   /** Throws unreachable. */
   async function findRoute(peer: NodeId, offer: DirectOffer): Promise<Route | undefined> {
     try {
-      const connection = await fast.connect(peer, offer);
+      const connection = await fast.connect(peer);
       return connection && (await routeFor(connection, take));
     } catch (cause) {
       throw new TaskOrgError('unreachable', toTaskOrgError(cause).message, { cause });
@@ -101,7 +100,7 @@ export function createDirectChannel(deps: {
   async function makeOffer(signal: AbortSignal): Promise<Uint8Array> {
     const { identity, key } = await chunks.offerDirect(signal);
     const expiry = AbortSignal.timeout(DIRECT_OFFER_MS);
-    const { port } = await fast.expect(purpose, identity, (socket) => handOver(socket, take).catch(() => {}), expiry);
+    const { port } = await fast.expect(identity, (socket) => handOver(socket, take).catch(() => {}), expiry);
     return encode({ port, identity, key });
   }
 

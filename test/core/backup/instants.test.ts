@@ -30,12 +30,12 @@ const TIERED = { ...POLICY, keep: 5, tiers: DEFAULT_TIERS };
 
 type Policies = Record<string, BackupPolicy>;
 
-function stackOf(policies: Policies, version = 14) {
+function stackOf(policies: Policies) {
   const state = createState(createCatalog([{ commands: [recordInstant] }]));
   const clock = { at: START };
   const meta = () => ({ by: nodeId('n1'), at: wallMs(clock.at) });
   const run = (draft: Draft) => apply(state, logIndex(state.applied + 1), { ...meta(), ...draft } as Command).result;
-  for (const draft of [init, admit('n2'), { type: 'setting.set', key: VERSION_SETTING, value: `${version}` } as const])
+  for (const draft of [init, admit('n2'), { type: 'setting.set', key: VERSION_SETTING, value: '14' } as const])
     run(draft);
   const generations = new Map();
   for (const [name, backup] of Object.entries(policies)) {
@@ -138,18 +138,16 @@ describe('the retention of instants', () => {
 });
 
 describe('the schedule of instants', () => {
-  const scheduleOf = (policies: Policies, version?: number) =>
-    instantSchedule(instantMembers(stackOf(policies, version).state, 'shop'));
+  const scheduleOf = (policies: Policies) => instantSchedule(instantMembers(stackOf(policies).state, 'shop'));
 
   it('follows the longest interval, and is a minute by default', () => {
     expect(scheduleOf({ a: POLICY, b: POLICY })).toEqual({ leader: 'a.0', everyMs: 60_000 });
     expect(scheduleOf({ a: POLICY, b: { ...POLICY, everyMs: HOUR } })).toEqual({ leader: 'b.0', everyMs: HOUR });
   });
 
-  it('is empty for one data set, for saved memory, and until every machine is upgraded', () => {
+  it('is empty for one data set, and for saved memory', () => {
     expect(scheduleOf({ a: POLICY })).toBeUndefined();
     expect(scheduleOf({ a: POLICY, b: { ...POLICY, what: ['memory'] } })).toBeUndefined();
-    expect(scheduleOf({ a: POLICY, b: POLICY }, 13)).toBeUndefined();
   });
 
   it('runs the hooks of a member no more often than its interval', () => {

@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest';
-import { raftMessageFor } from '#core/peer/earlier-versions.ts';
 import { nodeId } from '#model/ids.ts';
 import { Rig } from './rig.ts';
 
@@ -23,8 +22,6 @@ test('a rejection below the match index resets it, and the follower is told unti
   expect(rig.core.view().match.get(B)).toBe(0);
   const [append] = appendsToB(rig);
   expect(append).toMatchObject({ prevIndex: 1, rolledBack: true });
-  expect(append && raftMessageFor(8, append)).not.toHaveProperty('rolledBack');
-  expect(append && raftMessageFor(9, append)).toBe(append);
   rig.ack('B', 4);
   rig.propose(4);
   expect(appendsToB(rig).map((message) => message.rolledBack)).toEqual([undefined]);

@@ -1,24 +1,39 @@
 import { describe, expect, test } from 'vitest';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
+import type { Command } from '#model/commands.ts';
+import { RECORDS_VERSION } from '#model/wire.ts';
 import { clusterId, monoMs, taskId, wallMs } from '#model/ids.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { POLICY } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
 
-// Each decision that depends on why a slot was closed: from the text at version 9, and from the cause alone at version 10.
+// Each decision that depends on why a slot was closed: from the cause alone, and from the text that records from before
+// version 10 have in its place.
 
 const FULL = { kind: 'disk-full', affects: ['storage'], cause: 'its disk is full', remedy: 'free space' } as const;
 const KEY = { taskId: taskId('t'), slot: 0, generation: { epoch: 0, g: 2 } };
 
-describe.each([9, 10])('at cluster version %i', (version) => {
+const TEXTS: Record<string, string> = {
+  fault: 'C has a fault (disk-full): its disk is full',
+  unrenewed: 'C has stopped renewing the lease, and may not reach the master',
+  'lease-released': 'C gave it up, proven dead',
+};
+const asCause = (command: Command): Command => ({ ...command, reason: 'reworded' }) as Command;
+function asText(command: Command): Command {
+  const { cause, ...rest } = command as Command & { cause?: { kind: string } };
+  return (cause && TEXTS[cause.kind] ? { ...rest, reason: TEXTS[cause.kind] } : rest) as Command;
+}
+
+describe.each([
+  ['a text', asText],
+  ['a cause', asCause],
+])('recorded as %s', (_, recorded) => {
+  const version = RECORDS_VERSION;
   function runningOnC(spec = {}) {
     const h = harness([A, B, C]);
     h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version };
     const { apply } = h;
-    h.apply = (commands) => {
-      expect(commands.filter((command) => version < 10 && 'cause' in command)).toEqual([]);
-      return apply(commands.map((command) => (version < 10 ? command : { ...command, reason: 'reworded' })));
-    };
+    h.apply = (commands) => apply(commands.map(recorded));
     for (const id of [A, B, C]) h.fact(id, { wireVersion: version, runtimes: id === C ? ['process'] : [] });
     h.submit({ backup: POLICY, stopGraceMs: 1000 as never, ...spec });
     h.settle();

@@ -7,7 +7,8 @@ import { POLICY } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
 
 /** A task that runs on C, as generation 2 if it has data. B is the only other machine that could run it. */
-function runningOnC(spec: Partial<TaskSpec>, version = 8) {
+function runningOnC(spec: Partial<TaskSpec>) {
+  const version = 14;
   const h = harness([A, B, C]);
   h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version };
   for (const id of [A, B, C]) h.fact(id, { wireVersion: version, runtimes: id === C ? ['process'] : [] });
@@ -76,8 +77,4 @@ test.each<[string, Partial<TaskSpec>]>([
   const h = runningOnC(spec);
   expect(h.engineDownFor(60_000)).toEqual([]);
   expect(h.master.waiting().get(taskId('t'))?.reason).toContain(reason);
-});
-
-test('nothing moves before the cluster is upgraded', () => {
-  expect(runningOnC({ backup: POLICY }, 7).engineDownFor(60_000)).toEqual([]);
 });

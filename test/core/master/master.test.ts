@@ -320,13 +320,13 @@ describe('submissions', () => {
   test('one with a field that older members cannot read is refused by name', () => {
     const h = harness([A]);
     h.settle();
-    h.state.cluster = { ...(h.state.cluster as ClusterRecord), version: 7 };
-    h.pending.set(taskId('x'), submission('x', { maxReplicasPerNode: 1 }, h.now));
+    h.state.cluster = { ...(h.state.cluster as ClusterRecord), version: 14 };
+    h.pending.set(taskId('x'), submission('x', { noBackup: true }, h.now));
     expect(proposals(h.decide())).toMatchObject([
       {
         type: 'task.refuse',
         id: 'x',
-        reason: expect.stringContaining("'maxReplicasPerNode' is not supported at cluster version 7"),
+        reason: expect.stringContaining("'noBackup' is not supported at cluster version 14"),
       },
     ]);
   });

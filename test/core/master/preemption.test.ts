@@ -15,8 +15,8 @@ const VOLUMES = [{ name: 'data', path: '/data', readOnly: false }];
 const DATA: Partial<TaskSpec> = { volumes: VOLUMES, backup: POLICY, onPartition: 'stop' };
 
 /** Who is evicted from these tasks for one more. */
-function victims(running: Record<string, [NodeId, Partial<TaskSpec>]>, wanted: Partial<TaskSpec>, version = 9) {
-  const h = preemptionBed([...new Set(Object.values(running).map(([node]) => node))], version);
+function victims(running: Record<string, [NodeId, Partial<TaskSpec>]>, wanted: Partial<TaskSpec>) {
+  const h = preemptionBed([...new Set(Object.values(running).map(([node]) => node))], 14);
   for (const [name, [node, spec]] of Object.entries(running)) h.put(name, node, spec);
   h.submit({ priority: 10, ...wanted }, 'db');
   h.settle();
@@ -42,8 +42,7 @@ test.each([{ cpus: 3 }, { memoryBytes: 5 * GIB }, { gpus: 2 }, { gpus: 1, allGpu
   },
 );
 
-test('nobody is evicted below records version 9, where there is room, or in vain', () => {
-  expect(victims({ spare: [A, { cpus: 3 }] }, { cpus: 3 }, 8)).toEqual([]);
+test('nobody is evicted where there is room, or in vain', () => {
   expect(victims({ spare: [A, { cpus: 3 }], other: [B, { cpus: 1 }] }, { cpus: 3 })).toEqual([]);
   expect(victims({ spare: [A, { cpus: 2 }], high: [A, { cpus: 2, priority: 20 }] }, { cpus: 3 })).toEqual([]);
   expect(victims({ spare: [A, { cpus: 3 }] }, { cpus: 3, devices: ['fpga'] })).toEqual([]);

@@ -1,12 +1,15 @@
 import { describe, expect, it } from 'vitest';
 import { createLogApplier } from '#core/peer/log-applier.ts';
-import { checkProposal, upgradeBlockers } from '#core/peer/version-gate.ts';
+import { createProposals } from '#core/peer/proposals.ts';
+import { checkProposal, upgradeBlockers, versionController } from '#core/peer/version-gate.ts';
 import { createState, dumpState, restoreState } from '#core/state/snapshot.ts';
 import { applyEntry } from '#core/state/state.ts';
-import { clusterVersion } from '#model/cluster-version.ts';
+import { clusterVersion, PREVIOUS_RELEASE } from '#model/cluster-version.ts';
 import { encodeCommand } from '#model/command-codec.ts';
 import { logIndex, nodeId } from '#model/ids.ts';
+import { unreadableAt } from '#model/released/commands.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
+import { makeSpec } from '#test/simulate/campaign.ts';
 import { stateDigest } from '../state/state-digest.ts';
 
 const bytes = (command: object) => encodeCommand({ by: 'n1', at: 1, ...command } as never);
@@ -35,15 +38,17 @@ function stateOf(...entries: Uint8Array[]) {
 }
 
 describe('the cluster version', () => {
-  it('refuses a new field until it is raised', () => {
-    expect(checkProposal(stateOf(init()), init({ version: 8 }))?.reason).toMatch(
-      /'cluster.version' is not supported at cluster version 7/,
-    );
-    expect(checkProposal(stateOf(init(), raise), init({ version: 8 }))).toBeUndefined();
+  it.each([undefined, 12, 14])('refuses a new field at version %s until it is raised', (version) => {
+    const update = bytes({ type: 'task.update', taskId: 't', spec: { ...makeSpec('web', false), noBackup: true } });
+    const first = init(version && { version });
+    expect(checkProposal(stateOf(first), update)?.reason).toMatch(/'noBackup' is not supported at cluster version 14/);
+    expect(checkProposal(stateOf(first, raise), update)).toBeUndefined();
   });
 
   it('is raised by an entry that version 7 can decode, and never lowered', () => {
-    expect(checkProposal(stateOf(init()), raise)).toBeUndefined();
+    expect(
+      unreadableAt(7, { type: 'setting.set', by: 'n1', at: 1, key: 'cluster.version', value: '14' } as never),
+    ).toBeUndefined();
     expect(clusterVersion(stateOf(init(), raise, set('cluster.version', 7), set('cluster.version', '')))).toBe(
       RECORDS_VERSION,
     );
@@ -64,6 +69,46 @@ describe('the cluster version', () => {
   it('gives the same state on a peer that applied the raise before its own upgrade', () => {
     const stored = [...dumpState(stateOf(init())), { key: 'setting/cluster.version', value: `${RECORDS_VERSION}` }];
     expect(stateDigest(restoreState(stored, logIndex(2)))).toBe(stateDigest(stateOf(init(), raise)));
+  });
+});
+
+describe('a cluster that has skipped the previous release', () => {
+  const offline = bytes({ type: 'peer.admit', peer: peer('offline'), invitationId: null });
+
+  /** Applies what the master appends for one command of a client. */
+  function appended(state: ReturnType<typeof stateOf>) {
+    const versions: number[] = [];
+    const stepConsensus = ({ proposals }: { proposals: { bytes: Uint8Array }[] }) => {
+      for (const proposal of proposals) {
+        versions.push(clusterVersion(state));
+        applyEntry(state, logIndex(state.applied + 1), proposal.bytes);
+      }
+    };
+    const ctx = { self: 'n1', wall: () => 1, state: () => state, stepConsensus };
+    const proposals = createProposals(
+      ctx as never,
+      { proposed: () => 1 } as never,
+      { proposed() {} } as never,
+      () => false,
+    );
+    proposals.propose([{ type: 'setting.set', by: 'n1', at: 1, key: 'a', value: 'b' } as never], { kind: 'master' });
+    return versions;
+  }
+
+  it.each([7, 13])('is raised from %i before any other command of this release is applied', (version) => {
+    const state = stateOf(init(version > 7 && { version }), offline);
+    expect(appended(state)).toEqual([version, PREVIOUS_RELEASE.records]);
+    expect(state.settings.get('a')).toBe('b');
+    expect(appended(state)).toEqual([PREVIOUS_RELEASE.records]);
+  });
+
+  it('is raised that far, and no further, although a member is offline', () => {
+    const state = stateOf(init({ version: 12 }), offline);
+    const ctx = { state, self: 'n1', wall: 1, facts: new Map(), isAlive: (id: string) => id === 'n1' };
+    const step = () => versionController.create()(ctx as never, 0 as never).commands ?? [];
+    for (const command of step()) applyEntry(state, logIndex(state.applied + 1), encodeCommand(command));
+    expect(clusterVersion(state)).toBe(PREVIOUS_RELEASE.records);
+    expect(step()).toEqual([]);
   });
 });
 

@@ -5,7 +5,6 @@ import { buffer } from 'node:stream/consumers';
 import type { TLSSocket } from 'node:tls';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { bytePipe } from '#driver/byte-pipe.ts';
-import { TaskOrgError } from '#model/errors.ts';
 import { monoMs, type NodeId, nodeId } from '#model/ids.ts';
 import type { TakeConnection } from '#ports/fast-route.ts';
 import type { FastConnections } from '#services/fast/fast-connections.ts';
@@ -23,7 +22,7 @@ const never = new AbortController().signal;
 afterEach(() => void vi.useRealTimers());
 
 /** A connects to an echo server on B. `hosts` has the address at which each is seen by the other. */
-async function pair(a: string | undefined, b: string | undefined, { hasDescriptors = true, isEarlier = false } = {}) {
+async function pair(a: string | undefined, b: string | undefined, { hasDescriptors = true } = {}) {
   const seen = { hosts: { [A]: a, [B]: b }, now: 0, requests: [] as string[], sources: [] as string[] };
   const agentOf = (self: NodeId, other: () => FastConnections): FastConnections =>
     fastConnections(
@@ -32,7 +31,6 @@ async function pair(a: string | undefined, b: string | undefined, { hasDescripto
         connected: () => [A, B],
         request: async (_to, method, payload) => {
           seen.requests.push(method);
-          if (isEarlier) throw new TaskOrgError('not_found', 'no method', { kind: 'unknown_method' });
           return (await other().onRequest(method, payload, never, self)) as Uint8Array;
         },
         openStream: async (_to, method, payload) => {
@@ -41,7 +39,7 @@ async function pair(a: string | undefined, b: string | undefined, { hasDescripto
           return near;
         },
       },
-      { clock: { mono: () => monoMs(seen.now) }, hasEarlierMembers: () => isEarlier },
+      { clock: { mono: () => monoMs(seen.now) } },
     );
   const near: FastConnections = agentOf(A, () => far);
   const far: FastConnections = agentOf(B, () => near);
@@ -53,9 +51,9 @@ async function pair(a: string | undefined, b: string | undefined, { hasDescripto
     if (isTaken) seen.sources.push('port' in handover.source ? 'copied' : 'descriptor');
     return isTaken;
   };
-  const offered = await far.expect('volumes', credentials.identity, (socket) => void handOver(socket, take));
+  const offered = await far.expect(credentials.identity, (socket) => void handOver(socket, take));
   const connect = async (): Promise<TLSSocket> => {
-    const connection = (await near.connect(B, offered)) ?? (await near.openStream(B));
+    const connection = (await near.connect(B)) ?? (await near.openStream(B));
     const socket = await dialPsk(await routeFor(connection, take), credentials, never);
     onTestFinished(() => void socket.destroy());
     return socket;
@@ -94,13 +92,6 @@ describe.skipIf(lacks('linux'))('a connection to a member', () => {
     near.stop();
     far.stop();
     await expectEcho(socket);
-  });
-
-  test('of an earlier release goes to the port of its offer', async () => {
-    useLongTimeouts();
-    const { near, offered, connect } = await pair(OPEN, OPEN, { isEarlier: true });
-    expect(await near.connect(B, offered)).toEqual(offered);
-    await expectEcho(await connect());
   });
 
   test('waits for a silent port only once', async () => {

@@ -102,18 +102,15 @@ describe.skipIf(lacks('linux'))('a flood', () => {
   });
 });
 
-test('a port that is taken is replaced by a free one, and an old port closes after its last offer', async () => {
+test('a port that is taken is replaced by a free one', async () => {
   const other = createServer();
   onTestFinished(() => void other.close());
   await once(other.listen(0, host), 'listening');
   const taken = (other.address() as AddressInfo).port;
-  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
   const fast = new FastPort({ host, port: taken - 1 }, () => true);
   onTestFinished(() => fast.close());
-  const [{ port }, old] = [await fast.open(), await fast.open(3)];
-  expect([taken, old.port]).not.toContain(port);
-  await vi.advanceTimersByTimeAsync(10 * 60_000);
-  await expect(once(connect(old.port, host), 'connect')).rejects.toMatchObject({ code: 'ECONNREFUSED' });
+  const { port } = await fast.open();
+  expect(port).not.toBe(taken);
   expect((await fast.open()).port).toBe(port);
 });
 

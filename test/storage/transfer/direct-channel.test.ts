@@ -32,8 +32,7 @@ beforeEach(() => {
   }
   line = createDirectChannel({
     transport: { request, hostOf: () => '10.0.0.1' },
-    fast: { connect: async (_, { port }) => ({ host: '10.0.0.1', port }), expect: async () => offer },
-    purpose: 'chunks',
+    fast: { connect: async () => ({ host: '10.0.0.1', port: offer.port }), expect: async () => offer },
     chunks: { fetchDirect, takeConnection: async () => true, offerDirect: async () => offer },
     clock: { mono: () => monoMs(now) },
     method: 'offer',

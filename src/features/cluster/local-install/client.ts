@@ -19,6 +19,7 @@ import {
   SYSTEM_DATA_DIR,
   supervisorPid,
 } from '#client/local-peer.ts';
+import { isRetiredRelease, tooOld } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { decodeToken } from '#model/token.ts';
 import type { ClusterView } from '#services/api/schemas.ts';
@@ -179,7 +180,7 @@ async function startFailure(service: InstalledService): Promise<TaskOrgError> {
 
 const versionOf = (dataDir: string, signal?: AbortSignal) =>
   clientOf(dataDir)
-    .get<{ clusterId: string; version: string; release?: string }>('/v1/version', signal)
+    .get<{ clusterId: string; version: string; release: string }>('/v1/version', signal)
     .catch(() => undefined);
 
 /** Resolves once the peer answers, as a member of the token's cluster if there is one. */
@@ -202,10 +203,10 @@ export async function startService(service: InstalledService, token?: string): P
   }
 }
 
-/** The release of the peer that answers, or else its version: the peer that an installation replaces may be of any release. */
+/** The release of the peer that answers. */
 export async function runningRelease(dataDir: string): Promise<string | undefined> {
   const answer = await versionOf(dataDir, AbortSignal.timeout(LAUNCH_TIMEOUT_MS));
-  return answer?.release ?? answer?.version;
+  return answer?.release;
 }
 
 async function writeUnit(service: InstalledService): Promise<void> {
@@ -246,10 +247,12 @@ export async function saveService(service: InstalledService): Promise<void> {
 
 /** Gives the service another program, with the same options. Restarts the peer only if it runs another release. */
 export async function updateService(before: InstalledService, program: readonly string[]): Promise<void> {
+  const running = await versionOf(before.dataDir, AbortSignal.timeout(LAUNCH_TIMEOUT_MS));
+  if (running !== undefined && isRetiredRelease(running.version)) throw tooOld(`the running peer (${running.version})`);
   const service = withProgram(before, program);
   // The packaged unit needs no copy.
   if (existsSync(serviceFile()) || !isDeepStrictEqual(before, service)) await saveService(service);
-  if (supervisorPid(service.dataDir) === undefined || (await runningRelease(service.dataDir)) === RELEASE) return;
+  if (supervisorPid(service.dataDir) === undefined || running?.release === RELEASE) return;
   await stopPeer(service.dataDir, 'SIGTERM');
   await startService(service);
 }

@@ -1,3 +1,4 @@
+import { RELEASE } from '#adapters/host/own-release.ts';
 import type { ChunkId } from '#model/backups.ts';
 import type { FeatureService } from '#services/feature-service.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
@@ -5,6 +6,8 @@ import type { FeatureContext } from '#features/context.ts';
 import { latestUpgrade, upgradeFiles, upgradeMachines } from './core.ts';
 import { METHOD_FILE } from './model.ts';
 import { answerInstallation, upgradeRoutes } from './routes.ts';
+
+export { refuseTrialInOlderCluster } from './older-cluster.ts';
 
 export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService): FeatureService {
   const { peer } = ctx.driver;
@@ -39,9 +42,12 @@ export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService
   function follow(): void {
     if (problems()[0] !== shownProblem) ctx.onHostChanged();
     [shownProblem] = problems();
-    if (turn !== undefined || closing.signal.aborted || !isOwnTurn()) return;
+    const hasFailedRelease = shownProblem !== undefined && latestUpgrade(peer.state())?.release.id === RELEASE;
+    if (turn !== undefined || closing.signal.aborted || !(isOwnTurn() || hasFailedRelease)) return;
     turn = import('./turn.ts')
-      .then(({ takeTurn }) => takeTurn(ctx, blobs, isOwnTurn, closing.signal))
+      .then(({ takeTurn, endIfInstalled }) =>
+        isOwnTurn() ? takeTurn(ctx, blobs, isOwnTurn, closing.signal) : endIfInstalled(ctx),
+      )
       .catch((error: unknown) => ctx.log.error({ error: String(error) }, 'cannot take part in the upgrade'))
       .finally(() => {
         turn = undefined;

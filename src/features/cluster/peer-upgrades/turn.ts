@@ -13,7 +13,15 @@ import type { BlobService } from '#storage/blobs/types.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { releasesDir } from '#features/cluster/local-install/client.ts';
 import { artifactName } from '#features/cluster/local-install/model.ts';
-import { latestUpgrade, machinesIn, setMachine, type Upgrade, upgradeFiles, upgradeMachines } from './core.ts';
+import {
+  endUpgrade,
+  latestUpgrade,
+  machinesIn,
+  setMachine,
+  type Upgrade,
+  upgradeFiles,
+  upgradeMachines,
+} from './core.ts';
 import { MAX_DETAIL_LENGTH, type Outcome, STORED_FILE } from './model.ts';
 import { describeInstallation, discardRelease, isInstalled, testStart, unpack } from './prepare.ts';
 import { expectSpace, needsOf, unpackedBytes } from './space.ts';
@@ -63,6 +71,16 @@ async function prepare(
   await testStart(dir, join(ctx.dataDir, 'run', 'upgrade-test.pid'), timeoutMs, signal);
   writeTrial(ctx.dataDir, { id, release: release.id, dir, timeoutMs, ...(format === 'deb' && { deb: file }) });
   return { state: 'restarting', detail: '' };
+}
+
+/** Ends a stopped upgrade whose release was then installed here by hand. It would keep the cluster version from rising. */
+export async function endIfInstalled({ driver, clock }: FeatureContext): Promise<void> {
+  const upgrade = latestUpgrade(driver.peer.state());
+  if (upgrade?.state !== 'stopped' || !(await isInstalled(upgrade.release.id))) return;
+  // Without a master this fails, and is tried again when the records change.
+  await driver.propose(
+    endUpgrade.create({ by: driver.peer.self, at: clock.wall() }, { id: upgrade.id, state: 'cancelled' }),
+  );
 }
 
 export async function takeTurn(

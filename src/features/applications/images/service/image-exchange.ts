@@ -100,7 +100,7 @@ export function createImageExchange(deps: {
   readonly using: <T>(work: () => Promise<T>) => Promise<T>;
 }): ImageExchange {
   const { transport, imageStore, clock } = deps;
-  const direct = createDirectChannel({ ...deps, purpose: 'images', chunks: imageStore, method: METHOD_DIRECT });
+  const direct = createDirectChannel({ ...deps, chunks: imageStore, method: METHOD_DIRECT });
   /** For each image reference, the peers that requested it and when, newest last. */
   const requesters = new Map<string, Map<NodeId, number>>();
 

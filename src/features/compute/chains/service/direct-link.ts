@@ -43,7 +43,7 @@ export class DirectListener {
   async offer(signal: AbortSignal): Promise<{ offer: Offer; socket: Promise<TLSSocket> } | undefined> {
     const [identity, key] = [randomBytes(32).toString('hex'), randomBytes(32)];
     const address = await this.#fast
-      .expect('chains', identity, (socket) => this.#server.accept(socket), signal)
+      .expect(identity, (socket) => this.#server.accept(socket), signal)
       .catch(() => undefined);
     if (address === undefined || signal.aborted) return undefined;
     const { promise, resolve, reject } = Promise.withResolvers<TLSSocket>();

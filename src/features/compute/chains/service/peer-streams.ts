@@ -168,7 +168,7 @@ export class PeerStreams {
     if (this.#silent.delete(to)) await delay(DIRECT_RETRY_MS, undefined, { signal });
     for (let failures = 0; out.direct === undefined; failures++)
       try {
-        const connection = await this.#fast.connect(to, offer);
+        const connection = await this.#fast.connect(to);
         if (connection === undefined) throw new TaskOrgError('unreachable', 'neither fast port can be reached');
         out.direct = await connectDirect(connection, offer, signal, onSilent);
       } catch (error) {

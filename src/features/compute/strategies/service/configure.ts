@@ -1,7 +1,6 @@
 import { documentWorker } from '#adapters/worker/documents.ts';
 import { taskNamed } from '#core/state/task-named.ts';
 import { encodeCbor } from '#model/cbor.ts';
-import { clusterVersion } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { whySpecUnsupported } from '#model/released/commands.ts';
 import { checkValue } from '#model/schema-check.ts';
@@ -81,7 +80,7 @@ export async function add(api: ApiContext, body: unknown): Promise<{ name: strin
   throwIssues(`architecture ${name}`, issues);
   // The command carries the document encrypted, so the check of proposals cannot see its tasks.
   for (const spec of specs) {
-    const reason = whySpecUnsupported(clusterVersion(api.driver.peer.state()), spec);
+    const reason = whySpecUnsupported(api.driver.peer.state(), spec);
     if (reason !== undefined) throw new TaskOrgError('refused', `architecture ${name}: ${reason}`);
   }
   await commit(api, `architecture ${name}`, addArchitecture, {

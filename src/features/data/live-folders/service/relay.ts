@@ -215,7 +215,7 @@ export class Relay {
       const messages = messagesOf(stream.source);
       const offer = readMessage((await messages.next()).value ?? new Uint8Array(), checkOffer, 'an offer of a folder');
       if (mount && isLocal) attachLocally(mount, offer);
-      else if (mount) attach(mount, offer, (await ctx.fast.connect(node, offer)) ?? (await ctx.fast.openStream(node)));
+      else if (mount) attach(mount, offer, (await ctx.fast.connect(node)) ?? (await ctx.fast.openStream(node)));
       this.#observed = located;
       this.#outage = undefined;
       // The mount asks again if it needs to, and that attempt finds out why this connection has ended.

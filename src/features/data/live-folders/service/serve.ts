@@ -154,9 +154,7 @@ export async function serveFolder(
     const accept = (socket: Parameters<typeof handOver>[0]): Promise<void> => handOver(socket, take).catch(end);
     const isLocal = from === ctx.driver.peer.self;
     if (isLocal) localOffers.set(credentials.identity, server);
-    const { port } = isLocal
-      ? { port: 0 }
-      : await ctx.fast.expect('volumes', credentials.identity, accept, inUse.signal);
+    const { port } = isLocal ? { port: 0 } : await ctx.fast.expect(credentials.identity, accept, inUse.signal);
     await stream.write(frame(encodeCbor({ ...credentials, port } satisfies Offer)));
     await session.closed();
     if (session.refusal !== undefined) throw session.refusal;

@@ -61,7 +61,7 @@ export const METHODS = {
       const noRoom = await whyNoRoom(ctx, question);
       if (noRoom !== undefined) throw refusal(noRoom);
       const key = await link.call('grant', grant).catch(({ message }: Error) => Promise.reject(refusal(message)));
-      const { port } = await fast.expect('volumes', grant.id, (socket) => handOver(socket, link.take).catch(() => {}));
+      const { port } = await fast.expect(grant.id, (socket) => handOver(socket, link.take).catch(() => {}));
       return { port, key };
     },
   ),

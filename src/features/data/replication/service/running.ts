@@ -94,7 +94,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     offer: async ({ node, ...grant }) => {
       const sizeBytes = await allocatedBytes(deps.dataDir, grant.id);
       const offer = await ask(ctx, node, 'volumes.offer', { ...grant, sizeBytes });
-      const connection = (await fast.connect(node, offer)) ?? (await fast.openStream(node));
+      const connection = (await fast.connect(node)) ?? (await fast.openStream(node));
       return { key: offer.key, route: await routeFor(connection, link.take) };
     },
   };
