@@ -29,7 +29,7 @@ it('compares versions by their numbers', () => {
 
 it('a client refuses an older peer with the steps, and sends it no change', async () => {
   const { client, requests } = await peerOf('0.6.0');
-  const steps = /the peer \(0\.6\.0\) is older .* service stop on every machine/;
+  const steps = /the peer \(0\.6\.0\) is older .* stop task-org-peer on every machine/;
   await expect(client.json('DELETE', '/v1/tasks/db')).rejects.toThrow(steps);
   expect(requests).toEqual(['GET /v1/version']);
   await expect(client.get('/v1/tasks')).rejects.toThrow(steps);

@@ -1,3 +1,5 @@
+import { clusterVersion } from '#model/cluster-version.ts';
+import { RECORDS_VERSION } from '#model/wire.ts';
 import { formatDuration } from '#model/human-units.ts';
 import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { SlotRecord, TaskRecord } from '#model/records.ts';
@@ -17,6 +19,7 @@ import { describeUnsavedData, machineWithUnsavedData } from '../state/unsaved-da
 // placement: it cannot affect exclusivity.
 
 export const DEFAULT_POWER_CUT_WAIT_MS = 120_000;
+const UPGRADE_WAIT_MS = 24 * 3_600_000;
 const RECHECK_MS = 250;
 
 /** Records the machines of which this peer has no facts. Called at the start of a term. */
@@ -109,7 +112,9 @@ export function awaitNewestData(
   const mayFailOver = state.kind === 'assigned' ? onNodeLoss !== 'wait' : state.kind === 'closed' && !state.released;
   // With a forced recovery the operator has decided to continue without the missing machines.
   if (!mayFailOver || slot.generation.epoch < (ctx.state.cluster?.epoch ?? 0)) return false;
-  const waitMs = backup.powerCutWaitMs ?? DEFAULT_POWER_CUT_WAIT_MS;
+  // An upgrade that skips a release stops every peer, and somebody then installs and reboots the machines one by one.
+  const isUpgrading = ctx.state.cluster !== undefined && clusterVersion(ctx.state) < RECORDS_VERSION;
+  const waitMs = backup.powerCutWaitMs ?? (isUpgrading ? UPGRADE_WAIT_MS : DEFAULT_POWER_CUT_WAIT_MS);
   const until = master.masterSince + waitMs;
   if (node === undefined || !master.unseenNodes.has(node) || now >= until) return false;
   if (ctx.state.catalog.hooks.some((hook) => hook.isOffAndSaved?.(ctx.state, node))) return false;

@@ -15,7 +15,7 @@ test.each([
   ['the release before the previous one', at(PREVIOUS_RELEASE.records - 1)],
 ])('a peer of %s is refused with the steps, and told to exit only once the cluster has risen', async (_, info) => {
   const checks = new MemberChecks(() => undefined, SILENT_LOG);
-  const refusal = { code: 'refused', message: expect.stringMatching(/service stop on every machine.*reboot/) };
+  const refusal = { code: 'refused', message: expect.stringMatching(/stop task-org-peer on every machine.*reboot/) };
   await expect(checks.check(connect(), peer, info)).rejects.toMatchObject(refusal);
   expect(checks.rejected()).toEqual([{ peer, address: '127.0.0.1', reason: refusal.message }]);
 

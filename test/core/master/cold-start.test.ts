@@ -3,6 +3,7 @@ import { recordSaved } from '#core/backup/record-saved.ts';
 import { DEFAULT_POWER_CUT_WAIT_MS } from '#core/master/cold-start.ts';
 import { createCatalog } from '#core/state/catalog.ts';
 import { beginReplacement, endReplacement, stopForReplacement } from '#core/state/replacements.ts';
+import { PREVIOUS_RELEASE } from '#model/cluster-version.ts';
 import { backupCore } from '#features/data/backup/core.ts';
 import type { Command } from '#model/commands.ts';
 import { clusterId, taskId, wallMs } from '#model/ids.ts';
@@ -43,6 +44,15 @@ test('after a power cut a task waits for the machine with its newest data, and s
   expect(h.master.waiting().size).toBe(0);
   h.status(C, 'dead');
   expect(h.settle()).toContain('close t.0 g2');
+});
+
+test('during an upgrade it waits for a machine that is installed hours after the others', () => {
+  const h = lostOnC(POLICY);
+  h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version: PREVIOUS_RELEASE.records };
+  restartWithoutC(h);
+  expect(h.at(h.now + 8 * 3_600_000)).toEqual([]);
+  expect(h.master.waiting().get(taskId('t'))?.reason).toContain('has its newest data');
+  expect(h.at(h.now + 17 * 3_600_000)).toContain('close t.0 g2');
 });
 
 test('after a shutdown it waits until its machine takes tasks again', () => {

@@ -1,13 +1,12 @@
 import { join } from 'node:path';
-import { beforeAll, describe, expect, it } from 'vitest';
-import { PREVIOUS_RELEASE } from '#model/cluster-version.ts';
+import { describe, expect, it } from 'vitest';
 import { VERSION } from '#model/version.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
 import { EXAMPLE_NEEDS } from '#test/fixtures/example-app.ts';
 import { loadExampleImages } from '#test/fixtures/example-images.ts';
 import { HOSTS, type InstalledCluster, useInstalledCluster, WAIT } from '#test/fixtures/installed-cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
-import { type Release, releaseDist } from '#test/fixtures/releases.ts';
+import { PREVIOUS_RELEASE, type Release, releaseRoot } from '#test/fixtures/releases.ts';
 
 // Clusters that were installed from the real files of an earlier release, under the Compose example with a writing client.
 // The tests of each group build on each other.
@@ -21,7 +20,7 @@ async function installWithExample(cluster: InstalledCluster, release: Release): 
   const tarball = await cluster.earlierRelease(release);
   await cluster.install(HOSTS.map(() => tarball));
   await loadExampleImages(cluster.lab, 1);
-  const example = join(releaseDist(release), '../examples/uploads');
+  const example = join(releaseRoot(release), 'examples/uploads');
   const { code, stdout, stderr } = await cluster.exec(1, ['compose', 'up', '--wait', '--wait-timeout', '300'], example);
   expect(code, stdout + stderr).toBe(0);
   await cluster.startClient([8080]);
@@ -53,7 +52,7 @@ describe.skipIf(isSkipped)('a cluster of the previous release', { timeout: 900_0
   const cluster = useInstalledCluster('toprev', '10.207.0.0/24', { docker: true, deb: false });
 
   it('is upgraded under load, and loses no write', async () => {
-    const current = await installWithExample(cluster, PREVIOUS_RELEASE.version);
+    const current = await installWithExample(cluster, PREVIOUS_RELEASE);
     await cluster.taskOrg(1, 'cluster', 'upgrade', current);
     await expectUpgraded(cluster);
   });
@@ -63,17 +62,14 @@ describe.skipIf(isSkipped)('a cluster of 0.6.0', { timeout: 900_000 }, () => {
   const cluster = useInstalledCluster('toskip', '10.208.0.0/24', { docker: true, deb: false });
   const { lab } = cluster;
   const STEPS =
-    /is older than release .* run task-org service stop on every machine, and then on each install \S+ and reboot/;
+    /is older than release .* run systemctl stop task-org-peer on every machine, and then on each install \S+ and reboot/;
   let current: string;
 
   const install = (host: number) =>
     lab.exec(host, ['sh', join(current, 'install.sh'), '--allow-background'], { input: '', timeoutMs: 300_000 });
 
-  beforeAll(async () => {
-    current = await installWithExample(cluster, '0.6.0');
-  }, 900_000);
-
   it('fails the trial of cluster upgrade with the steps, and goes back', async () => {
+    current = await installWithExample(cluster, '0.6.0');
     const { code, stdout } = await cluster.exec(1, ['cluster', 'upgrade', current]);
     expect(stdout).toMatch(STEPS);
     expect(code).toBe(1);
@@ -90,7 +86,9 @@ describe.skipIf(isSkipped)('a cluster of 0.6.0', { timeout: 900_000 }, () => {
   });
 
   it('comes up with all its data after those steps', async () => {
-    for (const host of HOSTS) await cluster.taskOrg(host, 'service', 'stop');
+    // What systemctl stop does.
+    const stop = `pid=$(${process.execPath} -p "JSON.parse(fs.readFileSync('/var/lib/task-org/run/boot.lock')).pid"); kill $pid; tail --pid=$pid -f /dev/null`;
+    for (const host of HOSTS) await lab.run(host, ['sh', '-ec', stop]);
     for (const host of HOSTS) {
       const { code, stdout, stderr } = await install(host);
       expect(code, stdout + stderr).toBe(0);
