@@ -2,6 +2,7 @@ import { createHmac, hkdfSync, randomBytes, timingSafeEqual } from 'node:crypto'
 import { decode, encode } from '@ipld/dag-cbor';
 import { errorCode, TaskOrgError } from '#model/errors.ts';
 import type { ClusterId, NodeId } from '#model/ids.ts';
+import { NOT_LISTED, refusalKind } from '#model/released/error-texts.ts';
 import { ADMISSION_LABEL } from '#model/wire.ts';
 import type { MemberList } from '#ports/transport.ts';
 import type { FrameChannel } from './frame-channel.ts';
@@ -186,9 +187,6 @@ export const wasRemoved = (peer: NodeId, { position }: PeerInfo, list: MemberLis
   !list.has(peer);
 
 /** The refusal that tells a member that it was removed. */
-/** A refusal in this protocol has no kind, so this text is part of it. */
-const NOT_LISTED = 'not in the allow-list';
-
 export const notListed = (): TaskOrgError => new TaskOrgError('not_admitted', NOT_LISTED, { kind: 'not_listed' });
 
 /**
@@ -249,7 +247,7 @@ export function throwIfRefused(message: Readonly<Record<string, unknown>>): void
   const reason = typeof message.r === 'string' ? message.r.slice(0, 512) : 'no reason given';
   const code = errorCode(message.c);
   throw new RemoteRefusal(code, reason, {
-    kind: reason === NOT_LISTED ? 'not_listed' : undefined,
+    kind: refusalKind(reason),
     retryable: message.x === true,
   });
 }

@@ -11,7 +11,7 @@ import { PREVIOUS_RELEASE, type Release, releaseRoot } from '#test/fixtures/rele
 // Clusters that were installed from the real files of an earlier release, under the Compose example with a writing client.
 // The tests of each group build on each other.
 
-const isSkipped = lacks('soak', 'release', ...EXAMPLE_NEEDS, 'program:arping', 'program:wg');
+const NEEDS = ['soak', 'release', ...EXAMPLE_NEEDS, 'program:arping', 'program:wg'] as const;
 const LONG_WAIT = { timeout: 300_000, interval: 1000 };
 
 /** Returns the directory of this release's files. */
@@ -48,7 +48,7 @@ async function expectUpgraded(cluster: InstalledCluster): Promise<void> {
   process.stdout.write(`${names.length} writes acknowledged and stored, ${cluster.writes('failed').length} failed\n`);
 }
 
-describe.skipIf(isSkipped)('a cluster of the previous release', { timeout: 900_000 }, () => {
+describe.skipIf(lacks(...NEEDS))('a cluster of the previous release', { timeout: 900_000 }, () => {
   const cluster = useInstalledCluster('toprev', '10.207.0.0/24', { docker: true, deb: false });
 
   it('is upgraded under load, and loses no write', async () => {
@@ -58,11 +58,11 @@ describe.skipIf(isSkipped)('a cluster of the previous release', { timeout: 900_0
   });
 });
 
-describe.skipIf(isSkipped)('a cluster of 0.6.0', { timeout: 900_000 }, () => {
+describe.skipIf(lacks(...NEEDS))('a cluster of 0.6.0', { timeout: 900_000 }, () => {
   const cluster = useInstalledCluster('toskip', '10.208.0.0/24', { docker: true, deb: false });
   const { lab } = cluster;
   const STEPS =
-    /is older than release .* run systemctl stop task-org-peer on every machine, and then on each install \S+ and reboot/;
+    /is older than release .* run systemctl stop task-org-peer on every machine at once, and then on each install \S+ and reboot/;
   let current: string;
 
   const install = (host: number) =>
@@ -88,7 +88,7 @@ describe.skipIf(isSkipped)('a cluster of 0.6.0', { timeout: 900_000 }, () => {
   it('comes up with all its data after those steps', async () => {
     // What systemctl stop does.
     const stop = `pid=$(${process.execPath} -p "JSON.parse(fs.readFileSync('/var/lib/task-org/run/boot.lock')).pid"); kill $pid; tail --pid=$pid -f /dev/null`;
-    for (const host of HOSTS) await lab.run(host, ['sh', '-ec', stop]);
+    await Promise.all(HOSTS.map((host) => lab.run(host, ['sh', '-ec', stop])));
     for (const host of HOSTS) {
       const { code, stdout, stderr } = await install(host);
       expect(code, stdout + stderr).toBe(0);
