@@ -101,7 +101,7 @@ type ListPage = { items: (FileView & { backup?: string })[]; next?: string };
 
 export function readList(set: string, list: List, signal: AbortSignal): Promise<ListPage> {
   const [what, query] = requestFor(list);
-  return read(v1`/volumes/${set}/${what}` + given(query), signal);
+  return call('GET', v1`/volumes/${set}/${what}` + given(query), undefined, signal);
 }
 
 function Headings({ columns }: { columns: Columns }) {
