@@ -106,13 +106,7 @@ describe.skipIf(lacks('release', 'lab'))("an image's VOLUME", { timeout: TEST_MS
     }
   });
 
-  it('is reported as unprotected until the task is backed up, and then moves with it', async () => {
-    expect(await taskOrg('ps')).toMatch(/UNPROTECTED[\s\S]*plain.*\/data/);
-    expect(await taskOrg('what-if', nodeName((await containerOf('plain')).host))).toMatch(
-      /plain.*ON THIS MACHINE ALONE/,
-    );
-    await expect(taskOrg('migrate', 'plain')).rejects.toThrow('would stay behind');
-    await taskOrg('backup', 'policy', 'plain', '--every', '10s');
+  it('moves with its task, which has got backups by default', async () => {
     await taskOrg('migrate', 'plain');
     expect(await inside('plain', 'ls /data')).toBe('rows');
   });
@@ -126,9 +120,14 @@ describe.skipIf(lacks('release', 'lab'))("an image's VOLUME", { timeout: TEST_MS
     await taskOrg('try', 'db', '--check');
   });
 
-  it('is empty in a new task after rm --volumes, and run warns of it', async () => {
+  it('is empty in a new task after rm --volumes, and is reported as unprotected without backups', async () => {
     await taskOrg('rm', '-f', '--volumes', 'plain');
-    expect(await run('plain', IMAGE)).toContain('/data is unprotected');
+    expect(await run('plain', '--backup', 'off', IMAGE)).toContain('/data is unprotected');
     expect(await inside('plain', 'ls /data')).toBe('');
+    expect(await taskOrg('ps')).toMatch(/UNPROTECTED[\s\S]*plain.*\/data/);
+    expect(await taskOrg('what-if', nodeName((await containerOf('plain')).host))).toMatch(
+      /plain.*ON THIS MACHINE ALONE/,
+    );
+    await expect(taskOrg('migrate', 'plain')).rejects.toThrow('would stay behind');
   });
 });
