@@ -64,6 +64,7 @@ export function parseAgentMessage(v: unknown): AgentToBoot | undefined {
       );
     case 'forget':
       return ok(isList(v.copyIds, BOOT_LIMITS.replicas, isId));
+    case 'started':
     case 'pong':
       return ok(true);
     default:

@@ -4,6 +4,7 @@ import { backoffMs } from '#model/backoff.ts';
 import { EXIT_CONFIGURATION } from '#model/boot-protocol.ts';
 import type { Log } from '#ports/log.ts';
 import type { BootOptions } from './options.ts';
+import { isRunnable } from '#adapters/process/proc-fs.ts';
 import { nameProcess, writeProcessFile } from '#adapters/process/process-file.ts';
 
 export const FIRST_RESTART_MS = 100;
@@ -33,6 +34,7 @@ export class AgentProcess {
   #delayedRestarts = 0;
   #startedAt = 0;
   #hasSentMessage = false;
+  #hasStarted = false;
   #quickRestarts = 0;
   #timer: NodeJS.Timeout | undefined;
   #stopping = false;
@@ -49,6 +51,15 @@ export class AgentProcess {
     return this.up && this.#hasSentMessage;
   }
 
+  /** Whether the agent has yet to finish its start, and runs or waits for a core. */
+  get isBusyStarting(): boolean {
+    return !this.#hasStarted && this.#child?.pid !== undefined && isRunnable(this.#child.pid);
+  }
+
+  markStarted(): void {
+    this.#hasStarted = true;
+  }
+
   get up(): boolean {
     return this.#child?.pid !== undefined && this.#child.exitCode === null && this.#child.signalCode === null;
   }
@@ -60,6 +71,7 @@ export class AgentProcess {
     this.starts++;
     this.#startedAt = performance.now();
     this.#hasSentMessage = false;
+    this.#hasStarted = false;
     // In its own session, the agent gets a Ctrl-C only once, through the supervisor.
     const child = spawn(process.execPath, [...options.agentNodeArgs, options.agentPath, ...options.agentArgs], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],

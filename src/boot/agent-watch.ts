@@ -2,10 +2,16 @@ import type { Log } from '#ports/log.ts';
 
 /** Unanswered pings after which the agent counts as hung. */
 const PINGS = 6;
+/**
+ * The same for an agent that is busy with its start. Loading code blocks its event loop, on a starved machine for minutes, and the
+ * next agent would need as long again.
+ */
+const STARTING_PINGS = 60;
 
 export interface AgentWatchDependencies {
   /** False until the agent's first message: startup has no time limit. */
   readonly spoke: () => boolean;
+  readonly isBusyStarting: () => boolean;
   readonly ping: () => void;
   readonly kill: () => void;
   readonly log: Log;
@@ -32,12 +38,14 @@ export class AgentWatch {
   }
 
   #tick(): void {
-    const { spoke, ping, kill, log } = this.#deps;
+    const { spoke, isBusyStarting, ping, kill, log } = this.#deps;
     if (!spoke()) this.#unanswered = 0;
-    else if (this.#unanswered++ < PINGS) ping();
-    else {
+    else if (this.#unanswered < PINGS || (this.#unanswered < STARTING_PINGS && isBusyStarting())) {
+      this.#unanswered++;
+      ping();
+    } else {
+      log.error({ pings: this.#unanswered }, 'the agent does not respond; killing and restarting it');
       this.#unanswered = 0;
-      log.error({ pings: PINGS }, 'the agent does not respond; killing and restarting it');
       kill();
     }
   }

@@ -126,6 +126,7 @@ export class Supervisor {
     });
     this.#watch = new AgentWatch(options.silenceMs, {
       spoke: () => this.#agent.spoke,
+      isBusyStarting: () => this.#agent.isBusyStarting,
       ping: () => this.#send({ type: 'ping' }),
       kill: () => this.#agent.kill(),
       log,
@@ -243,6 +244,9 @@ export class Supervisor {
         for (const { copyId, pausedBy } of registry.all()) if (pausedBy === 'freezer') this.#endPause(copyId);
         void this.#save();
         void this.#hello();
+        return;
+      case 'started':
+        this.#agent.markStarted();
         return;
       case 'identity':
         this.#probes.identity = {

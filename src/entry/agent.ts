@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { setFlagsFromString } from 'node:v8';
+import { sendToSupervisor } from '#adapters/boot-probe/ipc-boot-link.ts';
 import { allowSlowConnections } from '#adapters/host/connect-attempts.ts';
 import { answerInterfacesAtOnce } from '#adapters/host/interfaces.ts';
 import { protectFromOomKiller } from '#adapters/host/oom.ts';
@@ -69,6 +70,7 @@ try {
   const agent = await startAgent(process.argv.slice(2), process.env);
   // Else it would be written when the process ends, and one that is killed leaves nothing to its successor.
   flushCompileCache();
+  sendToSupervisor({ type: 'started' });
   const end = async (kind: Maintenance): Promise<void> => {
     await agent.depart(kind);
     setTimeout(() => process.kill(process.pid, 'SIGKILL'), CLOSE_TIMEOUT_MS).unref();

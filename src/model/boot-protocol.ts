@@ -65,6 +65,8 @@ export type AgentToBoot =
   | { readonly type: 'waiting'; readonly condition: string }
   /** Opens the conversation; answered by `hello`. `stopAllowanceMs`: S, the time a kill may take. */
   | { readonly type: 'attach'; readonly stopAllowanceMs: number }
+  /** The agent has loaded its code and serves its API. A supervisor of 0.8.0 logs it as invalid. */
+  | { readonly type: 'started' }
   /** Who this peer is and what other peers' probes are checked with (base64, newest first). Kept in memory only. */
   | { readonly type: 'identity'; readonly clusterId: string; readonly nodeId: string; readonly keys: readonly string[] }
   /** Answered by `registered` with the same `seq`, once boot and its guard can kill the replica. */

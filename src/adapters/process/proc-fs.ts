@@ -46,6 +46,10 @@ export function isSameProcess(pid: number, startTicks: number): boolean {
   return stat !== undefined && stat.startTicks === startTicks && stat.state !== 'Z' && stat.state !== 'X';
 }
 
+/** Whether one of its threads runs or waits for a core. */
+export const isRunnable = (pid: number): boolean =>
+  list(`/proc/${pid}/task`).some((thread) => readProcStat(Number(thread))?.state === 'R');
+
 /** A field of /proc/PID/status, such as `VmRSS`, as it is written there. */
 export const readStatus = (pid: number | 'self', field: string): string | undefined =>
   new RegExp(`^${field}:\\s*(.*)$`, 'm').exec(readText(`/proc/${pid}/status`) ?? '')?.[1];
