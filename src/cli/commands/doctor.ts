@@ -12,6 +12,7 @@ import { defaultDataDir, installedService, isRoot, supervisorPid } from '#client
 import { pollUntil } from '#driver/retry.ts';
 import type { GitView } from '#features/applications/git/schemas.ts';
 import { checkSandbox } from '#features/compute/code-runs/client.ts';
+import { clientOf, peerClock, withPeerTimeout } from '#features/cluster/local-install/client.ts';
 import {
   checkClock,
   checkDisk,
@@ -49,8 +50,8 @@ const SETTLING = { everyMs: 250, timeoutMs: 10_000 };
 /** A peer that hangs still accepts connections. */
 const ANSWER_TIMEOUT_MS = 10_000;
 
-const ask = <T>(client: ApiClient, path: string): Promise<T> =>
-  client.get<T>(path, AbortSignal.timeout(ANSWER_TIMEOUT_MS));
+const ask = <T>(dataDir: string, path: string): Promise<T> =>
+  withPeerTimeout(dataDir, ANSWER_TIMEOUT_MS, (signal) => clientOf(dataDir).get<T>(path, signal));
 
 /** A peer that has just started or joined has yet to get its records, and to hear from the others. */
 const isSettled = ({ self, peers }: ClusterView): boolean =>
@@ -69,12 +70,11 @@ const checkReachability = (client: ApiClient): Promise<Finding[]> =>
     ]);
 
 async function checkPeer(dataDir: string): Promise<Finding[]> {
-  const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
   try {
-    const read = () => ask<ClusterView>(client, '/v1/cluster');
-    await pollUntil(() => read().then(isSettled), SETTLING);
+    const read = () => ask<ClusterView>(dataDir, '/v1/cluster');
+    await pollUntil(() => read().then(isSettled), { ...SETTLING, clock: peerClock(dataDir) });
     const { self, quorum, peers, offsiteProblems = [] } = await read();
-    const { name, problems, faults = [] } = await ask<NodeView>(client, `/v1/nodes/${self}`);
+    const { name, problems, faults = [] } = await ask<NodeView>(dataDir, `/v1/nodes/${self}`);
     const away = peers.filter(({ status }) => status !== 'alive').map((peer) => peer.name);
     return [
       away.length === 0
@@ -84,7 +84,7 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
             `cannot reach ${away.join(', ')}`,
             "start those peers, and open 7420/tcp and the service network's UDP port (7500) on those that others dial; 7421/tcp is optional",
           ),
-      ...(await checkReachability(client)),
+      ...(await checkReachability(clientOf(dataDir))),
       ...faults.map(judgeFault),
       ...problems.map((problem) => warning('peer', problem, `see task-org node inspect ${name}, and the peer's log`)),
       ...offsiteProblems.map(({ cause, remedy }) => warning('off-site', cause, remedy)),
@@ -103,10 +103,9 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
 
 /** The running peer's own answer counts first, since it may have rights that this command lacks. */
 async function checkReplication(dataDir: string, pid: number | undefined, needsEngine: boolean): Promise<Finding[]> {
-  const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
   const askPeer = async (): Promise<boolean> => {
-    const { self } = await ask<ClusterView>(client, '/v1/cluster');
-    const { resources } = await ask<NodeView>(client, `/v1/nodes/${self}`);
+    const { self } = await ask<ClusterView>(dataDir, '/v1/cluster');
+    const { resources } = await ask<NodeView>(dataDir, `/v1/nodes/${self}`);
     return (resources as NodeResources | null)?.canReplicate === true;
   };
   const missing = missingForReplication();
@@ -121,8 +120,7 @@ async function checkReplication(dataDir: string, pid: number | undefined, needsE
 
 async function checkGit(dataDir: string, isRunning: boolean): Promise<Finding> {
   const missing = ['git', 'ssh'].filter((name) => findCommand(name, process.env.PATH ?? '', '/') === undefined);
-  const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
-  const view = missing.length > 0 && isRunning ? await ask<GitView>(client, '/v1/git').catch(() => {}) : undefined;
+  const view = missing.length > 0 && isRunning ? await ask<GitView>(dataDir, '/v1/git').catch(() => {}) : undefined;
   return judgeGit(missing, Boolean(view?.repositories.length));
 }
 

@@ -27,10 +27,12 @@ import { note } from '#terminal/output.ts';
 import { Poll } from '#terminal/poll.ts';
 import type { PairingView } from '#features/cluster/join-codes/schemas.ts';
 import { addNeedrestartExemption, removeNeedrestartExemption, removeUneditedConfigFile } from './config-file.ts';
+import { peerClock, withPeerTimeout } from './peer-clock.ts';
 import { linkRelease } from './release-links.ts';
 import { DROP_INS, renderOverride, renderUnit, UNIT } from './unit.ts';
 
 export * from './artifacts.ts';
+export * from './peer-clock.ts';
 export * from './release-links.ts';
 export { renderUnit } from './unit.ts';
 
@@ -193,19 +195,21 @@ export async function startService(service: InstalledService, token?: string): P
     await requestJoin(dataDir, token);
   }
   if (supervisorPid(dataDir) === undefined) await launch(service);
+  const clock = peerClock(dataDir);
   for (const poll = new Poll(POLL_MS); ; await poll.pause()) {
     const clusterId = await current();
     if (clusterId !== undefined && clusterId === (wanted ?? clusterId)) return;
     if (clusterId !== undefined)
       throw new TaskOrgError('refused', `the peer runs, but did not join: ${await joinFailure(dataDir)}`);
-    const limitMs = supervisorPid(dataDir) === undefined ? LAUNCH_TIMEOUT_MS : START_TIMEOUT_MS;
-    if (poll.elapsedMs > limitMs) throw await startFailure(service);
+    const isLate =
+      supervisorPid(dataDir) === undefined ? poll.elapsedMs > LAUNCH_TIMEOUT_MS : clock.mono() > START_TIMEOUT_MS;
+    if (isLate) throw await startFailure(service);
   }
 }
 
 /** The release of the peer that answers. */
 export async function runningRelease(dataDir: string): Promise<string | undefined> {
-  const answer = await versionOf(dataDir, AbortSignal.timeout(LAUNCH_TIMEOUT_MS));
+  const answer = await withPeerTimeout(dataDir, LAUNCH_TIMEOUT_MS, (signal) => versionOf(dataDir, signal));
   return answer?.release;
 }
 
