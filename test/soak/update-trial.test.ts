@@ -75,6 +75,8 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
 
     /** No write fails during `work`, no container of the shop is replaced, and no test stack is left. */
     async function undisturbed(work: () => Promise<void>): Promise<void> {
+      // Waits for every host, so that a request that an earlier power cut left unanswered does not time out during `work`.
+      cut.clear();
       await expectEveryRow();
       await expect.poll(testStacks, WAIT).toEqual([]);
       const [before, first] = [await containers(), lines().length];
