@@ -33,8 +33,11 @@ export interface HasCluster {
 
 export const clusterVersion = (state: HasCluster): number => state.cluster?.version ?? FIRST_RELEASED_VERSION;
 
+/** The records version after the previous release's. A check for an older one would always be true, and does not compile. */
+export type NewVersion = 15;
+
 /** Whether every member, online or not, understands the commands, fields and messages of records version `since`. */
-export const clusterSupports = (state: HasCluster, since: number): boolean => clusterVersion(state) >= since;
+export const clusterSupports = (state: HasCluster, since: NewVersion): boolean => clusterVersion(state) >= since;
 
 /**
  * For code that runs when an entry is applied: whether the log has raised the cluster to `version` by this entry. These checks

@@ -3,7 +3,7 @@ import type { ClientResult, PeerNotice } from '#core/peer/types.ts';
 import type { CommandDescriptor } from '#core/state/types.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
 import { pollUntil, retry } from '#driver/retry.ts';
-import { clusterSupports } from '#model/cluster-version.ts';
+import { clusterSupports, type NewVersion } from '#model/cluster-version.ts';
 import type { Command, CommandMeta } from '#model/commands.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '#model/ids.ts';
@@ -186,7 +186,7 @@ export async function untilRecords(
 /** Throws refused unless the cluster is at records version `since`. */
 export function expectVersion(
   { driver }: ApiContext,
-  since: number,
+  since: NewVersion,
   what: string,
   hint = 'task-org node ls shows their versions',
 ): void {

@@ -11,7 +11,7 @@ import type { NodeId } from '#model/ids.ts';
 import { LIMITS } from '#model/limits.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '#model/record-schemas.ts';
 import { nextMachine, turnTaking, waitForUnsure } from './core-sequence.ts';
-import { Detail, MachineState, Sha256, trialMs, UPGRADE_VERSION as since, UpgradePlan, UpgradeState } from './model.ts';
+import { Detail, MachineState, Sha256, trialMs, UpgradePlan, UpgradeState } from './model.ts';
 import { conflictOf } from '#core/state/operations.ts';
 
 export { nextMachine, turnTaking, waitForUnsure };
@@ -164,7 +164,7 @@ export const peerUpgradesCore: FeatureCore = {
   records: [upgrades, upgradeMachines, upgradeFiles],
   commands: [storeFile, startUpgrade, endUpgrade, setMachine],
   afterApply: {
-    since,
+    since: 10,
     run: () => {},
     operations: { kind: 'upgrade', list: upgradeOperations },
     trialMs: (state, node) => {

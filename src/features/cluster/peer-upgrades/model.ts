@@ -2,7 +2,6 @@ import { type Static, Type } from 'typebox';
 import { Closed } from '#model/record-schemas.ts';
 import { ARCHITECTURES, FORMATS, ReleaseManifest } from '#features/cluster/local-install/model.ts';
 
-export const UPGRADE_VERSION = 10;
 export const MAX_DETAIL_LENGTH = 1000;
 /** Not application/octet-stream: its parser applies to every route, and the others must keep refusing that type. */
 export const FILE_TYPE = 'application/x-task-org-release';

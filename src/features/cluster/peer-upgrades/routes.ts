@@ -6,7 +6,7 @@ import { Type } from 'typebox';
 import { encodeCbor } from '#model/cbor.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { checker } from '#model/record-schemas.ts';
-import { type ApiContext, expectVersion } from '#services/api/context.ts';
+import type { ApiContext } from '#services/api/context.ts';
 import { bytesOf, route, type Routes } from '#services/api/openapi.ts';
 import { whileWaited, withBody } from '#services/api/streaming.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -15,16 +15,7 @@ import { tryAsk } from '#services/remote/ask-peer.ts';
 import type { BlobService } from '#storage/blobs/types.ts';
 import type { FeatureContext } from '#features/context.ts';
 import { endUpgrade, latestUpgrade, startUpgrade, storeFile, type Upgrade, upgradeMachines } from './core.ts';
-import {
-  FILE_TYPE,
-  Installation,
-  InstallationList,
-  Sha256,
-  STORED_FILE,
-  UPGRADE_VERSION,
-  UpgradePlan,
-  UpgradeView,
-} from './model.ts';
+import { FILE_TYPE, Installation, InstallationList, Sha256, STORED_FILE, UpgradePlan, UpgradeView } from './model.ts';
 
 const ASK_INSTALLATION = 'upgrade.installation';
 const ASK_TIMEOUT_MS = 10_000;
@@ -52,8 +43,6 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
   const { peer } = driver;
   const meta = () => ({ by: peer.self, at: ctx.clock.wall() });
   const members = () => [...peer.state().peers.values()].sort((a, b) => a.name.localeCompare(b.name));
-  const expectSupport = (): void =>
-    expectVersion(api, UPGRADE_VERSION, 'an upgrade without SSH', 'run install.sh on each machine this once');
 
   function upgrade(): Upgrade {
     const found = latestUpgrade(peer.state());
@@ -79,7 +68,6 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
   app.get('/cluster/upgrade', route('viewer', 'The latest upgrade, and where each machine stands', UpgradeView), view);
 
   app.get('/cluster/installations', route('admin', 'How each machine is installed', InstallationList), async () => {
-    expectSupport();
     const items = members().map(async ({ nodeId, name }) => {
       const arch = peer.facts().get(nodeId)?.arch;
       const installation =
@@ -100,7 +88,6 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
     }),
     (request, reply) =>
       withBody(request, FILE_TYPE, async (body) => {
-        expectSupport();
         const { sha256 } = request.params;
         const signal = whileWaited(reply);
         const { verified } = await import('#features/cluster/local-install/client.ts');
@@ -123,7 +110,6 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
       body: UpgradePlan,
     }),
     async ({ body }) => {
-      expectSupport();
       await commit(driver, 'the upgrade', startUpgrade.create(meta(), body));
       return view();
     },
