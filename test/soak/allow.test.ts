@@ -62,7 +62,11 @@ describe.skipIf(lacks('soak', 'lab', 'release'))('task-org allow', { timeout: TE
 
   it('gives an upgraded service a file, and keeps its flag', async () => {
     await ok(1, install(1, '--set', 'allow=host-ipc'), { dist: releaseDist('0.4.0') });
+    await lab.flush(1);
+    await lab.kill(1);
+    await lab.start(1);
     await ok(1, ['service', 'update']);
+    await ok(1, ['service', 'start']);
     expect(await shell(1, `cat ${FILE}`)).toContain('allowFromCluster');
     await joinCluster(2);
     await shell(2, `echo 'allow: [host-uts]' >>${FILE}`);

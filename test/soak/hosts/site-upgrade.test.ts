@@ -196,7 +196,7 @@ describe.skipIf(lacks('release', 'lab', 'volumes', 'program:nft', 'program:connt
     it('has two equal copies of what both releases wrote', async () => {
       await inSync();
       const verify = [join(CURRENT, 'task-org.js'), '--data-dir', dataDir, 'volume', 'verify', 'shop-web'];
-      expect(await lab.run(1, [process.execPath, ...verify])).toMatch(/ ok: .* 0 pieces repaired, 0 still differ/);
+      expect(await lab.run(1, [process.execPath, ...verify])).toMatch(/ ok +.* 0 pieces repaired, 0 still differ/);
     });
 
     it('serves the files of both releases from the other copy after a power cut', async () => {
