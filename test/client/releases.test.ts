@@ -7,6 +7,8 @@ import { isRetiredRelease, PREVIOUS_RELEASE } from '#model/cluster-version.ts';
 import { VERSION } from '#model/version.ts';
 import { createApi } from '#services/api/server.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
+import { fetchIdentity } from '#features/applications/compose/cli/identity.ts';
+import { TaskOrgError } from '#model/errors.ts';
 
 /** A peer that names this version, or refuses to. */
 async function peerOf(version: string | undefined) {
@@ -45,6 +47,11 @@ it.each([PREVIOUS_RELEASE.version, undefined])(
     expect(requests).toEqual(['GET /v1/version', 'POST /v1/tasks', 'GET /v1/tasks']);
   },
 );
+
+it('up goes on without the lookups that a peer of the previous release lacks', async () => {
+  const client = { get: () => Promise.reject(new TaskOrgError('not_found', 'no route')) } as never;
+  expect(await fetchIdentity(client, 'shop')).toBeUndefined();
+});
 
 it('a peer refuses a client that names an older release, and no other program', async () => {
   const app = await createApi((await recordsApi()).ctx, []);

@@ -251,7 +251,9 @@ export async function saveService(service: InstalledService): Promise<void> {
 
 /** Gives the service another program, with the same options. Restarts the peer only if it runs another release. */
 export async function updateService(before: InstalledService, program: readonly string[]): Promise<void> {
-  const running = await versionOf(before.dataDir, AbortSignal.timeout(LAUNCH_TIMEOUT_MS));
+  const running = await withPeerTimeout(before.dataDir, LAUNCH_TIMEOUT_MS, (signal) =>
+    versionOf(before.dataDir, signal),
+  );
   if (running !== undefined && isRetiredRelease(running.version)) throw tooOld(`the running peer (${running.version})`);
   const service = withProgram(before, program);
   // The packaged unit needs no copy.

@@ -98,7 +98,7 @@ export async function locate(client: ApiClient, volumes: readonly Target[], proj
   return volumes.map(({ volume }) => ({ hasData: known?.items.includes(volume) === true }));
 }
 
-/** Ignores a lookup that fails because the peer is unreachable, or refuses a limited token. */
+/** Ignores a lookup that fails because the peer is unreachable, refuses a limited token, or runs 0.8.0 and lacks the route. */
 export function ignoreUnavailable(error: unknown): undefined {
-  if (!hasCode(error, 'unreachable', 'forbidden')) throw error;
+  if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
 }
