@@ -25,7 +25,7 @@ export function forgetRuntimes(master: MasterState, node: NodeId): void {
 }
 
 /** Describes the outage of the task's runtime on `node` once it has outlasted an ordinary restart of the engine. */
-export function runtimeOutage({ master, ctx, now }: Pass, task: TaskRecord, node: NodeId): string | undefined {
+export function runtimeOutage({ master, now }: Pass, task: TaskRecord, node: NodeId): string | undefined {
   const { runtime } = task.spec;
   const outage = master.outages.get(`${node}/${runtime}`);
   if (outage === undefined) return undefined;

@@ -88,7 +88,7 @@ export function createDirectChannel(deps: {
   }
 
   /** Throws unreachable. */
-  async function findRoute(peer: NodeId, offer: DirectOffer): Promise<Route | undefined> {
+  async function findRoute(peer: NodeId): Promise<Route | undefined> {
     try {
       const connection = await fast.connect(peer);
       return connection && (await routeFor(connection, take));
@@ -118,7 +118,7 @@ export function createDirectChannel(deps: {
       try {
         return await fetchOver(cached.address).catch(async (error: unknown) => {
           if (toTaskOrgError(error).code !== 'not_found') throw error;
-          const route = await findRoute(from, offer);
+          const route = await findRoute(from);
           if (route !== undefined && 'port' in route) cached.address = route;
           return route !== undefined && (await fetchOver(route));
         });

@@ -6,7 +6,6 @@ import { Type } from 'typebox';
 import { encodeCbor } from '#model/cbor.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { checker } from '#model/record-schemas.ts';
-import type { ApiContext } from '#services/api/context.ts';
 import { bytesOf, route, type Routes } from '#services/api/openapi.ts';
 import { whileWaited, withBody } from '#services/api/streaming.ts';
 import { isThere } from '#services/api/task-data.ts';
@@ -38,7 +37,7 @@ export const answerInstallation = (
 ): Promise<Uint8Array> | undefined =>
   method === ASK_INSTALLATION ? ownInstallation(ctx, blobs).then(encodeCbor) : undefined;
 
-export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext, blobs: BlobService): void {
+export function upgradeRoutes(app: Routes, ctx: FeatureContext, blobs: BlobService): void {
   const { driver } = ctx;
   const { peer } = driver;
   const meta = () => ({ by: peer.self, at: ctx.clock.wall() });

@@ -56,7 +56,7 @@ export function createPeerUpgradeService(ctx: FeatureContext, blobs: BlobService
 
   return {
     problems,
-    routes: (app, api) => upgradeRoutes(app, api, ctx, blobs),
+    routes: (app) => upgradeRoutes(app, ctx, blobs),
     onRequest: (method) => answerInstallation(ctx, blobs, method),
     onStream: (_from, method, payload, stream, signal) =>
       method === METHOD_FILE

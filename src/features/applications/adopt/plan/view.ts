@@ -214,7 +214,7 @@ async function differencesOf(plan: Plan): Promise<string[]> {
   const folders = fates.filter(({ as }) => as === 'replicated').map(({ bind }) => bind);
   const hasData = draft.holdings.some(({ backedUp }) => backedUp);
   return [
-    `use ${await composeCommand(plan)} in place of docker compose, which would start a second copy`,
+    `use ${await composeCommand(plan)} in place of docker compose, which would start the services twice`,
     'check your other jobs yourself: adopt finds only the names and paths that are written in cron jobs, units and their scripts',
     ...about(
       folders.map(({ storedAs }) => shown(storedAs)),
