@@ -46,7 +46,7 @@ export async function carryOut(work: Work, action: Action): Promise<boolean> {
     }
     case 'remove': {
       const entry = mirrors[action.side].entries.get(path) as Entry;
-      const asideSuffix = action.keepsAside && conflictSuffix();
+      const asideSuffix = (action.keepsAside || isKeptInPlace(work, action.side, path, entry)) && conflictSuffix();
       if (!asideSuffix) await keep(work, action.side, path, entry);
       const request = { path, expected: entry.stamp, ...(asideSuffix && { asideSuffix }) };
       if (!(await mirrors[action.side].access('remove', request))) return false;
@@ -69,6 +69,13 @@ async function* contentOf(mirror: Mirror, path: string, from: number, to: number
     yield data;
   }
 }
+
+/**
+ * Whether a file that is too large for `replaced` becomes a conflict file instead. The application's own versions do not, because each
+ * dump that it rotates would stay on the host's disk.
+ */
+const isKeptInPlace = ({ base }: Work, side: Side, path: string, entry: Entry): boolean =>
+  side === 'host' && entry.kind === 'file' && entry.sizeBytes > KEPT.fileBytes && base.get(path)?.writer !== 'volume';
 
 async function keep(
   { directory, mirrors, replaced, keptAt }: Work,
@@ -104,12 +111,14 @@ async function transfer(
 
 async function copy(work: Work, action: Extract<Action, { type: 'copy' }>): Promise<boolean> {
   const { mirrors, base, bound, keptAt } = work;
-  const { path, from, target, attributes, writer, keepsAside } = action;
+  const { path, from, target, attributes, writer } = action;
   const to = otherSide(from);
   const source = mirrors[from].entries.get(path) as Entry;
   const { kind, content } = source;
   if (kind === 'other') return false;
-  const tail = target && !keepsAside ? mirrors[from].tailAfter(path, target) : undefined;
+  const tail = target && !action.keepsAside ? mirrors[from].tailAfter(path, target) : undefined;
+  const isSetAside = target !== undefined && tail === undefined && isKeptInPlace(work, to, path, target);
+  const keepsAside = action.keepsAside ?? (isSetAside ? 'host' : undefined);
   const offset = tail === undefined ? 0 : (target?.sizeBytes ?? 0);
   if (kind === 'file' && !(await transfer(mirrors[from], mirrors[to], path, offset, tail ?? content))) return false;
   if (target && !keepsAside && tail === undefined) {

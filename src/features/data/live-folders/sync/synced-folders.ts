@@ -170,7 +170,7 @@ export class SyncedFolders {
     const conflicts = entries.flatMap(({ status }) => status.conflicts);
     if (conflicts.length > 0)
       return fault(
-        `files were changed on both sides, and the other version is in ${shortList(conflicts, 2)}`,
+        `files were changed on both sides, or large ones were replaced; the other version is in ${shortList(conflicts, 2)}`,
         'copy what you want from it, and delete it',
       );
     const unmounted = entries.find(({ folder }) => this.#promotionErrors.get(folder.directory) !== undefined);
@@ -245,7 +245,7 @@ export class SyncedFolders {
     if (problem !== undefined && problem !== entry.status.problem)
       ctx.log.info({ directory, problem }, 'folder is not synchronized');
     for (const file of new Set(status.conflicts).difference(new Set(entry.status.conflicts)))
-      ctx.log.warn({ directory, file }, 'a file was changed on both sides');
+      ctx.log.warn({ directory, file }, 'a version of a file was kept as a conflict file');
     entry.problemSince = problem === undefined ? undefined : (entry.problemSince ?? api.clock.mono());
     entry.status = status;
   }

@@ -91,7 +91,10 @@ export class Synchronizer {
       if (!fill || fresh[0] === undefined) return;
       for (const conflict of fresh) conflict.isReported = true;
       await this.#agreement.save();
-      throw new TaskOrgError('refused', `a file was changed on both sides; the other version is ${fresh[0].file}`);
+      throw new TaskOrgError(
+        'refused',
+        `a file was changed on both sides, or a large one was replaced; the other version is ${fresh[0].file}`,
+      );
     });
   }
 

@@ -2,10 +2,10 @@ import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { SyncStatus, VolumeSession } from '#features/data/live-folders/sync/model.ts';
 import type { Operation } from '#features/data/live-folders/sync/protocol.ts';
-import { ReplacedFiles } from '#features/data/live-folders/sync/replaced-files.ts';
+import { KEPT, ReplacedFiles } from '#features/data/live-folders/sync/replaced-files.ts';
 import { Synchronizer } from '#features/data/live-folders/sync/synchronizer.ts';
 import { Tree } from '#features/data/live-folders/sync/tree.ts';
 import { TaskOrgError } from '#model/errors.ts';
@@ -106,6 +106,28 @@ async function synchronize(files: Record<string, string> | string, name = 'data'
 }
 
 describe('a folder', () => {
+  test("the owner's file that is too large for a copy stays as a conflict file, and the application's does not", async () => {
+    const { fileBytes } = KEPT;
+    Object.assign(KEPT, { fileBytes: 4 });
+    onTestFinished(() => void Object.assign(KEPT, { fileBytes }));
+    const { host, volume, flush } = await synchronize({ changed: 'original', 'sub/deleted': 'original', log: 'first' });
+    write(volume, { changed: 'second version', dump: 'many rows' });
+    fs.appendFileSync(join(volume, 'log'), ' line');
+    fs.rmSync(join(volume, 'sub'), { recursive: true });
+    await flush();
+    write(volume, { changed: 'third version' });
+    fs.rmSync(join(volume, 'dump'));
+    await flush();
+    const shared = { changed: 'third version', log: 'first line' };
+    expect(filesOf(volume)).toEqual(shared);
+    expect(filesOf(host)).toEqual({
+      ...shared,
+      'changed (conflict)': 'original',
+      'sub/deleted (conflict)': 'original',
+    });
+    await expect(flush(true)).rejects.toThrow('a large one was replaced');
+  });
+
   test('changes cross by themselves in both directions, and do not echo', async () => {
     const { host, volume, flush, operations } = await synchronize({ old: 'x', gone: 'x' });
     write(host, { 'a/b/edit': 'owner' });
