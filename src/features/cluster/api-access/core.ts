@@ -13,6 +13,7 @@ import { Closed, Str } from '#model/record-schemas.ts';
 import {
   ACCESS_LIMITS,
   AuditEntry,
+  includesRole,
   SecondFactor,
   SOCKET_ADDRESS,
   TokenRecord,
@@ -115,17 +116,35 @@ const expiry: LeaderController = {
   },
 };
 
+function revoke(change: Change, id: string): void {
+  const token = apiTokens.get(change.state, id);
+  if (token?.kind === 'token') addEvent(change, 'api-token.revoked', token.name, `${token.role} token revoked`);
+  for (const one of [...apiTokens.all(change.state).values()])
+    if (one.id === id || one.parent === id) apiTokens.delete(change, one.id);
+}
+
 export const revokeToken = defineCommand({
   name: 'api-token.revoke',
   schema: Closed({ id: TokenRecord.properties.id }),
   apply: (change, { id }) => {
-    const token = apiTokens.get(change.state, id);
-    if (token?.kind === 'token') addEvent(change, 'api-token.revoked', token.name, `${token.role} token revoked`);
-    for (const one of [...apiTokens.all(change.state).values()])
-      if (one.id === id || one.parent === id) apiTokens.delete(change, one.id);
+    revoke(change, id);
     return OK;
   },
 });
+
+/** Revokes the tokens that a user has created, and those that were created with them. */
+function revokeTokensOf(change: Change, user: string): void {
+  if (!logHasReached(change.state, 15)) return;
+  const tokens = [...apiTokens.all(change.state).values()].filter(({ kind }) => kind === 'token');
+  // The events must have the same order on every peer.
+  tokens.sort((a, b) => (a.id < b.id ? -1 : 1));
+  const creators = new Set([user]);
+  for (const creator of creators)
+    for (const { id, name } of tokens.filter(({ createdBy }) => createdBy === creator)) {
+      revoke(change, id);
+      creators.add(name);
+    }
+}
 
 function endOutdatedSessions(change: Change): void {
   for (const one of [...apiTokens.all(change.state).values()])
@@ -159,6 +178,7 @@ export const putUser = defineCommand({
         return refused('limit', `the limit of ${USER_LIMITS.users} users is reached; remove unused ones`);
     } else if (before?.stamp !== replaces) return refused('stale', 'another change came first; try again');
     storeUser(change, user, keepSession);
+    if (before && !includesRole(user.role, before.role)) revokeTokensOf(change, user.name);
     const what = before?.role === user.role ? 'a new password' : `the role ${user.role}`;
     addEvent(change, before ? 'user.changed' : 'user.added', user.name, `user has ${what}`);
     return OK;
@@ -169,7 +189,10 @@ export const removeUser = defineCommand({
   name: 'user.remove',
   schema: Closed({ name: UserRecord.properties.name }),
   apply: (change, { name }) => {
-    if (users.get(change.state, name)) addEvent(change, 'user.removed', name, 'user removed');
+    if (users.get(change.state, name)) {
+      addEvent(change, 'user.removed', name, 'user removed');
+      revokeTokensOf(change, name);
+    }
     users.delete(change, name);
     if (secondFactors.get(change.state, name)) secondFactors.delete(change, name);
     endOutdatedSessions(change);
