@@ -5,6 +5,7 @@ import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ChunkId } from '#model/backups.ts';
+import { END_BYTES } from '#model/tar.ts';
 import { MAX_EXTENTS } from '#ports/data-trees.ts';
 import { packFiles } from '#services/archive/pack.ts';
 import { type Packable, tarHeader } from '#services/archive/tar-header.ts';
@@ -158,7 +159,8 @@ describe.skipIf(lacks('linux'))('a hostile archive', () => {
       value: Buffer.from('x'),
     }));
     const own = { ...FILE, uid: statSync(dir).uid, xattrs };
-    const into = await imported(tarHeader({ ...own, path: 'link', kind: 'link', target: outside }), tarHeader(own));
+    const link = tarHeader({ ...own, path: 'link', kind: 'link', target: outside });
+    const into = await imported(link, tarHeader(own), Buffer.alloc(END_BYTES));
     expect(describeTree(outside)).toEqual(before);
     expect(
       describeTree(into)

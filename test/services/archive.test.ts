@@ -108,6 +108,12 @@ describe('an archive', () => {
     for (const bytes of [Buffer.alloc(2048, 'no tar'), whole.subarray(0, 3000)])
       await expect(unpackFiles(some(bytes), fresh(`bad${bytes.length}`), {}, never)).rejects.toThrow('tar archive');
   });
+
+  it.each([0, 1024, 2048])('that is cut between entries is refused (after %i bytes)', async (length) => {
+    const whole = await buffer(tarOf({ name: 'a', text: 'x' }, { name: 'b', text: 'y' }));
+    const cut = Readable.from([whole.subarray(0, length)]);
+    await expect(unpackFiles(cut, fresh(`cut${length}`), {}, never)).rejects.toThrow('it ends too early');
+  });
 });
 
 describe('an archive that breaks off', () => {

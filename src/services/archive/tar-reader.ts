@@ -99,10 +99,13 @@ export async function* readTar(source: AsyncIterable<Uint8Array>): AsyncGenerato
   let global: Records = new Map();
   let records: Records = new Map();
   let metadataBytes = 0;
+  // Only a block of zeros tells a whole archive from one that was cut after an entry.
+  let isAtEnd = false;
   try {
     while (await input.hasMore()) {
       const header = await input.exactly(BLOCK_BYTES);
-      if (header.every((byte) => byte === 0)) continue;
+      isAtEnd = header.every((byte) => byte === 0);
+      if (isAtEnd) continue;
       if (checksumOf(header) !== numberAt(header, OFFSET.sum, 8) || textAt(header, OFFSET.magic, 5) !== 'ustar')
         throw invalid('a header is damaged');
       const flag = textAt(header, OFFSET.type, 1);
@@ -120,7 +123,7 @@ export async function* readTar(source: AsyncIterable<Uint8Array>): AsyncGenerato
       else if (flag === TYPES.pax) for (const [key, value] of decodePax(body)) records.set(key, value);
       else records.set(flag === TYPES.longName ? 'path' : 'linkpath', textAt(body, 0, size));
     }
-    if (records.size > 0) throw invalid('it ends too early');
+    if (!isAtEnd || records.size > 0) throw invalid('it ends too early');
   } finally {
     await iterator.return?.();
   }

@@ -1,5 +1,5 @@
 import { Readable } from 'node:stream';
-import { checksumOf, paddingAfter } from '#model/tar.ts';
+import { checksumOf, END_BYTES, paddingAfter } from '#model/tar.ts';
 import { type Packable, storedBytesOf, tarHeader } from '#services/archive/tar-header.ts';
 import { readTar } from '#services/archive/tar-reader.ts';
 import { FuzzFailure, type FuzzTarget, LIMIT_MS, type Verdict } from '../target.ts';
@@ -45,7 +45,7 @@ export function withChecksums(body: Uint8Array): Buffer {
 
 async function decode(archive: Uint8Array): Promise<Verdict> {
   let total = 0;
-  for await (const { sizeBytes, content, mtime } of readTar(Readable.from([archive]))) {
+  for await (const { sizeBytes, content, mtime } of readTar(Readable.from([archive, Buffer.alloc(END_BYTES)]))) {
     if (!Number.isSafeInteger(sizeBytes) || Number.isNaN(mtime.getTime())) throw new FuzzFailure('a number is invalid');
     let end = 0;
     for await (const { offset, bytes } of content) {
@@ -54,7 +54,7 @@ async function decode(archive: Uint8Array): Promise<Verdict> {
       total += bytes.length;
     }
   }
-  if (total > archive.length) throw new FuzzFailure('more data came out than went in');
+  if (total > archive.length + END_BYTES) throw new FuzzFailure('more data came out than went in');
   return 'accepted';
 }
 
