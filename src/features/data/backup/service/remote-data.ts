@@ -12,7 +12,7 @@ import { isThere } from '#services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
 import { comparePresent } from './differing-files.ts';
 import { freeSpace, measureRestore } from './restore-needs.ts';
-import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
+import { type IdleSet, idleBackups, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
 import { overdueByRecords, overdueSets } from './overdue.ts';
 import { standbyTimes } from './standby-status.ts';
@@ -131,16 +131,20 @@ export function createRemoteData(deps: {
     return missingMs(backup, owner.slot.generation, observations, clock.mono()) === 0;
   }
 
-  /** Stopped slots whose last machine is away, unless the holders know that it had backed everything up. */
-  async function unconfirmed(): Promise<Status[]> {
+  /** Stopped slots that, by the records, may have writes which only their last machine has. */
+  function possiblyUnsaved(): IdleSet[] {
     const state = peer.state();
-    const away = idleSets(state).filter(({ set, node }) => {
+    return idleSets(state).filter(({ set, node }) => {
       const { task, slot } = ownerOf(state, set) ?? {};
-      if (task?.desired !== 'stopped' || slot?.saved || isAlive(node) || !state.peers.has(node)) return false;
+      if (task?.desired !== 'stopped' || slot?.saved || !state.peers.has(node)) return false;
       const data = dataLocation(state, task, slot);
       return data.kind === 'backup' && data.places?.ranLast === node;
     });
-    const found = away.map(async ({ set, node }, i) => {
+  }
+
+  /** For slots whose last machine does not answer. Leaves one out if the holders know that everything was backed up. */
+  async function unconfirmed(slots: readonly IdleSet[]): Promise<Status[]> {
+    const found = slots.map(async ({ set, node }, i) => {
       if (i < MAX_CONFIRMED && (await isFinal(set, node))) return [];
       return {
         set,
@@ -177,16 +181,20 @@ export function createRemoteData(deps: {
 
   const ownStandbys = () => standbyTimes(ctx).slice(0, MAX_STATUSES);
 
-  /** A slow machine gets a second try if the records do not show that its backups are recent. */
+  /** A slow machine gets a second try if the records do not show that its backups are recent and complete. */
   async function statusesOf(node: NodeId): Promise<Status[]> {
     if (node === peer.self) return await ownStatuses();
     const ask = (timeoutMs: number) => tryAsk(transport, node, METHOD_STATUSES, StatusAnswer, { timeoutMs });
     const answer = await ask(STATUS_TIMEOUT_MS);
-    if (answer !== undefined || overdueByRecords(ctx, node).length === 0) return answer ?? [];
+    if (answer !== undefined) return answer;
+    const stopped = possiblyUnsaved().filter((one) => one.node === node);
+    if (stopped.length === 0 && overdueByRecords(ctx, node).length === 0) return [];
     const error = `${node} does not answer, and no recent backup is recorded`;
     return (
-      (await ask(SLOW_STATUS_TIMEOUT_MS)) ??
-      overdueByRecords(ctx, node).map((set) => ({ set, agoMs: null, error, isOverdue: true }))
+      (await ask(SLOW_STATUS_TIMEOUT_MS)) ?? [
+        ...overdueByRecords(ctx, node).map((set) => ({ set, agoMs: null, error, isOverdue: true })),
+        ...(await unconfirmed(stopped)),
+      ]
     );
   }
 
@@ -317,7 +325,8 @@ export function createRemoteData(deps: {
   return {
     looks: async () => {
       const asked = [...machinesWithBackups()].map(statusesOf);
-      const [ofHolders, ...answers] = await Promise.all([standbys(), unconfirmed(), ...asked]);
+      const away = possiblyUnsaved().filter(({ node }) => !isAlive(node));
+      const [ofHolders, ...answers] = await Promise.all([standbys(), unconfirmed(away), ...asked]);
       const now = clock.wall();
       return new Map(
         answers.flat().map(({ set, agoMs, error, isFinal = false, isOverdue = false, progress }) => [

@@ -58,16 +58,24 @@ export async function reportSavedAtShutdown(ctx: BackupContext, replicaId: Repli
 /** Each costs a read of its stamp. */
 const MAX_FINAL_CHECKS = 256;
 
-/** The data of slots that were stopped or have ended, with the machine that ran each last. */
-export function idleSets(state: ClusterState): { set: DataSetId; node: NodeId }[] {
+export interface IdleSet {
+  readonly set: DataSetId;
+  /** The machine that ran it last. */
+  readonly node: NodeId;
+  /** Its task has dependents, which may have written to the volumes after its final backup. */
+  readonly isShared: boolean;
+}
+
+/** The data of slots that were stopped or have ended. */
+export function idleSets(state: ClusterState): IdleSet[] {
   return [...state.dataSets.keys()].flatMap((set) => {
     const { task, slot } = ownerOf(state, set) ?? {};
     if (task?.spec.backup === undefined || slot === undefined) return [];
     if (task.desired !== 'stopped' && slot.state.kind !== 'finished' && slot.state.kind !== 'failed') return [];
-    // Its dependents may have written to the volumes after its final backup.
-    if (dependentsOf(state, task.spec.name).length > 0) return [];
+    const isShared = dependentsOf(state, task.spec.name).length > 0;
+    if (isShared && task.desired !== 'stopped') return [];
     const node = lastHolder(task, slot);
-    return node === undefined ? [] : { set, node };
+    return node === undefined ? [] : { set, node, isShared };
   });
 }
 
@@ -77,11 +85,12 @@ export async function idleBackups(ctx: BackupContext): Promise<{ saved: DataSetI
   const own = idleSets(peer.state()).filter(({ node }) => node === peer.self);
   const saved: DataSetId[] = [];
   const unsaved: DataSetId[] = [];
-  for (const { set } of own.slice(0, MAX_FINAL_CHECKS)) {
+  for (const { set, isShared } of own.slice(0, MAX_FINAL_CHECKS)) {
     const stamp = await local.stamp(set).catch(() => undefined);
     if (stamp === undefined || stamp.partial || isInUse(ctx, stamp)) continue;
-    if (stamp.settled && stamp.root === newestOf(ctx, set)?.root) saved.push(set);
-    else if (!isInVolume(ctx, set) && needsBackup(ctx, stamp)) unsaved.push(set);
+    if (stamp.settled && stamp.root === newestOf(ctx, set)?.root) {
+      if (!isShared) saved.push(set);
+    } else if (!isInVolume(ctx, set) && needsBackup(ctx, stamp)) unsaved.push(set);
   }
   return { saved, unsaved };
 }
