@@ -28,6 +28,8 @@ const LiveFindings = Type.Object({
   leftOut: Whole(),
   examples: Examples,
   leftOutExamples: Examples,
+  /** The first of those that are directories, and so may hold data. Since version 15. */
+  leftOutDirectories: Type.Optional(Examples),
 });
 export type LiveFindings = Static<typeof LiveFindings>;
 

@@ -78,6 +78,11 @@ export const TaskDataView = Type.Object({
   verifiedError: Type.String({ description: 'empty: it was as saved' }),
   comparedAt: Type.Optional(Type.Number({ description: 'epoch ms of the last comparison with the live volume' })),
   comparedError: Type.Optional(Type.String({ description: 'how backup and volume differed; absent if they did not' })),
+  leftOutDirectories: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'mounted directories and subvolumes in its volumes, which no backup has',
+    }),
+  ),
   held: Type.Optional(
     Type.Array(HeldView, { description: 'backups kept until released, because later ones may be bad' }),
   ),

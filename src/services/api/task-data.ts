@@ -50,6 +50,9 @@ const checksOf = (comparedAt: number | null, comparedError: string, held: NonNul
   ...(held.length > 0 && { held }),
 });
 
+const leftOutOf = (directories: readonly string[]): Partial<TaskDataView> =>
+  directories.length > 0 ? { leftOutDirectories: [...new Set(directories)] } : {};
+
 function historyOf(task: TaskRecord | undefined): Partial<TaskDataView> {
   const history = task?.spec.backup?.history;
   return { ...(history && { history }), ...(isOffsiteOnly(task?.spec) && { copiesWanted: 0 }) };
@@ -124,6 +127,9 @@ export function viewSlotData(
       failure && inTask(failure, mountPointsOf(peer.state(), task)),
       viewHolds(known),
     ),
+    ...leftOutOf(
+      known?.compared?.leftOutDirectories?.map((one) => inTask(one, mountPointsOf(peer.state(), task))) ?? [],
+    ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
     recoveryMs: known?.hostPath ? null : recoveryMsOf(peer, set, known, task, look),
@@ -186,6 +192,7 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
       views.find((v) => v.comparedError)?.comparedError ?? '',
       views.flatMap((v) => v.held ?? []),
     ),
+    ...leftOutOf(views.flatMap((v) => v.leftOutDirectories ?? [])),
     ...viewThinning(sets, task),
     drilledAt: worst((v) => v.drilledAt, Math.min),
     drilledError: views.map((v) => v.drilledError).find((e) => e !== '') ?? '',

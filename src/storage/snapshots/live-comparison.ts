@@ -77,6 +77,7 @@ class Comparison {
     leftOut: 0,
     examples: [] as string[],
     leftOutExamples: [] as string[],
+    leftOutDirectories: [] as string[],
   };
   readonly #request: LiveRequest;
   readonly #loaded: LoadedChunks;
@@ -185,6 +186,7 @@ class Comparison {
     if (excluded !== undefined && (saved === undefined || (stat.isDirectory() && stat.dev !== parent.device))) {
       this.found.leftOut++;
       this.#example(this.found.leftOutExamples, path, `(${excluded})`);
+      if (stat.isDirectory()) this.#example(this.found.leftOutDirectories, path, `(${excluded})`);
     } else if (stat.isDirectory()) {
       const fd = openSync(at, OPEN_FLAGS | constants.O_DIRECTORY);
       try {

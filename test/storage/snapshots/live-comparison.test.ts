@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdirSync, mkdtempSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -8,6 +8,7 @@ import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { instantNow } from '#features/data/backup/service/instant.ts';
 import { checkFailure } from '#model/backup-checks.ts';
 import type { LiveRequest } from '#ports/data-trees.ts';
+import { lacks } from '#test/fixtures/prerequisites.ts';
 import { anyTree, bytesOf, makeTree } from '#test/fixtures/random-trees.ts';
 import { describeTree, never, treesForTest, untilTimesAreOld } from '#test/fixtures/trees.ts';
 
@@ -135,4 +136,13 @@ it('names a socket as left out, not as missing', async () => {
   await once(server, 'listening');
   const found = await (await backUp(volume))(volume);
   expect(found).toMatchObject({ examples: [], leftOut: 1, leftOutExamples: ['work/db.sock (socket)'] });
+});
+
+it.skipIf(lacks('lab'))('names a mounted directory apart from what holds no data', async () => {
+  const volume = volumeWith({ 'media/hidden': '' });
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', join(volume, 'media')]);
+  onTestFinished(() => void execFileSync('umount', [join(volume, 'media')]));
+  execFileSync('mknod', [join(volume, 'null'), 'c', '1', '3']);
+  const found = await (await backUp(volume))(volume);
+  expect(found).toMatchObject({ leftOut: 2, leftOutDirectories: ['work/media (mount point)'] });
 });

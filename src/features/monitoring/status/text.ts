@@ -161,6 +161,14 @@ function lostWritesProblems({ name, data }: TaskView): Problem[] {
   return [{ kind: 'lost-writes', ...about, ...(!hasLostWrites(lost) && { isAdvice: true }) }];
 }
 
+/** Advice, because such a directory is often mounted there on purpose. */
+function leftOutProblems({ name, data }: TaskView): Problem[] {
+  if (data?.leftOutDirectories === undefined) return [];
+  const problem = `its backups leave out ${data.leftOutDirectories.join(', ')}`;
+  const next = `move what you need into a plain directory of the volume, and run task-org verify ${name}`;
+  return [{ kind: 'data', name, problem, next, isAdvice: true }];
+}
+
 function tieBreakerProblems(tieBreaker: TaskList['tieBreaker']): Problem[] {
   if (!tieBreaker?.next) return [];
   const { message, next, state } = tieBreaker;
@@ -198,6 +206,7 @@ export function problemsOf(
     ...items.filter(isQueued).flatMap(taskProblems),
     ...items.flatMap(lostWritesProblems),
     ...risks,
+    ...items.flatMap(leftOutProblems),
     ...(tasks.deletedFiles ?? []).map(
       ({ task, backup, liveFolder }): Problem => ({
         kind: 'data',

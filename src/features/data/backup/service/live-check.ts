@@ -6,6 +6,7 @@ import type { LocalStamp } from '#core/backup/start.ts';
 import type { CheckPart } from '#model/background-checks.ts';
 import { checkFailure, type LiveCheck, type LiveFindings, mayBeDamaged } from '#model/backup-checks.ts';
 import { type BackupRecord, backupOf, type ChunkId, type DataPart, type DataSetId } from '#model/backups.ts';
+import { clusterSupports } from '#model/cluster-version.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { startRounds } from '#services/rounds.ts';
 import { LIMITS } from '#model/limits.ts';
@@ -72,8 +73,15 @@ export async function checkLive(
   };
   const check: LiveCheck = await ctx.blobs
     .withRefetch(backup.root, whileRunning, async () => {
-      const found = await compareWith(ctx, set, backup, request, whileRunning);
-      return { ...found, root: backup.root, at: clock.wall(), by: peer.self };
+      const { leftOutDirectories = [], ...found } = await compareWith(ctx, set, backup, request, whileRunning);
+      const namesDirectories = leftOutDirectories.length > 0 && clusterSupports(peer.state(), 15);
+      return {
+        ...found,
+        ...(namesDirectories && { leftOutDirectories }),
+        root: backup.root,
+        at: clock.wall(),
+        by: peer.self,
+      };
     })
     .finally(requireRunning);
 
