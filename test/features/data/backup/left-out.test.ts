@@ -1,11 +1,12 @@
 import { expect, it } from 'vitest';
 import { problemsOf } from '#features/monitoring/status/text.ts';
+import { dataSetOf } from '#model/backups.ts';
 import { replicatedCluster } from '#test/fixtures/replicated-cluster.ts';
 
 function problemsAfter(findings: object) {
   const { state, taskView } = replicatedCluster();
   const compared = { at: 1, missing: 0, different: 0, unreadable: 0, examples: [], ...findings };
-  Object.assign(state.dataSets.get('db.0') ?? {}, { compared });
+  Object.assign(state.dataSets.get(dataSetOf('db', 0)) ?? {}, { compared });
   const cluster = { quorum: { ok: true }, conflicts: [], unaccounted: [] };
   return problemsOf(cluster as never, [], { items: [taskView()] } as never, undefined).filter(({ problem }) =>
     problem.includes('leave out'),

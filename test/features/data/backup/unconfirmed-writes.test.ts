@@ -1,10 +1,11 @@
 import { expect, it } from 'vitest';
 import { createRemoteData } from '#features/data/backup/service/remote-data.ts';
+import { dataSetOf } from '#model/backups.ts';
 import { encodeCbor } from '#model/cbor.ts';
 import { START, submit } from '#test/core/state/fixtures.ts';
 import { N1, replicatedCluster } from '#test/fixtures/replicated-cluster.ts';
 
-const SET = 'db.0';
+const SET = dataSetOf('db', 0);
 const UNKNOWN = { error: expect.stringContaining('its last writes may be in no backup') };
 
 /** The status of the stopped, unreplicated task `db`, whose machine needs `answerMs` for an answer. */
