@@ -34,7 +34,7 @@ export const SHOWN_WORDS = words(`${NAMES} ${KEYWORDS}`);
 /** Paths, and sentences that the program composes from names and measurements alone. */
 export const SHOWN_TEXTS = words(
   `access atStake by containerData cron directory entry evidence explanation fields hostPaths ifCancelled keptIn label liveFolder location next
-  noMajority onlyThere os path paths publicKey source status subject subPath target unprotected what writesWaiting`,
+  leftOutDirectories noMajority onlyThere os path paths publicKey source status subject subPath target unprotected what writesWaiting`,
 );
 
 /** Their keys are the user's, so a key says nothing about its value. */
