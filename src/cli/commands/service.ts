@@ -110,8 +110,8 @@ export function serviceCommands(program: Command): void {
   });
   define('update', 'make the service run this program, with the options that it has').action(async () => {
     const installed = installedService();
-    linkRelease(PROGRAM_DIR);
     if (installed) await updateService(installed, PEER_PROGRAM);
+    else linkRelease(PROGRAM_DIR);
   });
   define('uninstall', 'stop and back up the tasks, then remove the service; data is kept').action(async () => {
     const installed = installedService();

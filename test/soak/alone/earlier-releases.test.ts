@@ -87,7 +87,7 @@ describe.skipIf(lacks(...NEEDS))('a cluster of 0.6.0', { timeout: 900_000 }, () 
 
   it('comes up with all its data after those steps', async () => {
     // What systemctl stop does.
-    const stop = `pid=$(${process.execPath} -p "JSON.parse(fs.readFileSync('/var/lib/task-org/run/boot.lock')).pid"); kill $pid; tail --pid=$pid -f /dev/null`;
+    const stop = 'read -r pid _ </var/lib/task-org/run/boot.lock || :; kill $pid; tail --pid=$pid -f /dev/null';
     await Promise.all(HOSTS.map((host) => lab.run(host, ['sh', '-ec', stop])));
     for (const host of HOSTS) {
       const { code, stdout, stderr } = await install(host);

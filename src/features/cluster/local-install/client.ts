@@ -255,6 +255,7 @@ export async function updateService(before: InstalledService, program: readonly 
     versionOf(before.dataDir, signal),
   );
   if (running !== undefined && isRetiredRelease(running.version)) throw tooOld(`the running peer (${running.version})`);
+  linkRelease(PROGRAM_DIR);
   const service = withProgram(before, program);
   // The packaged unit needs no copy.
   if (existsSync(serviceFile()) || !isDeepStrictEqual(before, service)) await saveService(service);
