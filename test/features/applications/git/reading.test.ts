@@ -30,7 +30,12 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 const KEYS = [new Uint8Array(32)];
 const SECRET = 'hunter2';
 const API = { dataKeys: KEYS, clock: { wall: () => 0 } } as never;
-const NOT_DEPLOYED = { get: () => Promise.reject(new TaskOrgError('not_found', 'no stack')) } as unknown as ApiClient;
+/** The routes that answer for a stack that does not exist. */
+const EMPTY_LISTS = /\/(tasks|imported-binds)$/;
+const NOT_DEPLOYED = {
+  get: async (path: string) =>
+    EMPTY_LISTS.test(path) ? { items: [] } : Promise.reject(new TaskOrgError('not_found', 'no stack')),
+} as unknown as ApiClient;
 
 const settings = (change: RepositoryChange, before?: Repository) => withChange(API, 'home', before, change);
 /** The line that a user would see. */
@@ -248,8 +253,10 @@ const variablesOf = async (...args: Parameters<typeof load>) =>
 describe.skipIf(lacks('program:git'))('a scan', () => {
   beforeAll(async () => {
     const body = JSON.stringify({ error: { code: 'not_found', message: 'no stack' } });
-    const api = createServer((_, response) =>
-      response.writeHead(404, { 'content-type': 'application/json' }).end(body),
+    const api = createServer(({ url = '' }, response) =>
+      EMPTY_LISTS.test(url)
+        ? response.end('{"items":[]}')
+        : response.writeHead(404, { 'content-type': 'application/json' }).end(body),
     );
     await once(api.listen(join(base, 'api.sock')), 'listening');
     return () => void api.close().closeAllConnections();

@@ -53,7 +53,7 @@ it('an overdue backup puts data at risk, although its copies are in sync', () =>
     const looks = new Map([[SET, { at: null, error, isOverdue }]]);
     return dataRiskOf(viewTask(look(driver.peer, new Map(), looks, views), task as never));
   };
-  expect(riskIf(false)).toMatchObject({ isSafe: true });
+  expect(riskIf(false)).toBeUndefined();
   expect(riskIf(true)).toMatchObject({ label: 'BACKUP OVERDUE', next: 'task-org backup now db', isSafe: false });
   expect([riskIf(false, 'it fails')?.isSafe, riskIf(true, 'it fails')?.isSafe]).toEqual([true, false]);
 });
