@@ -26,10 +26,10 @@ async function suggestCommands(program: Command, word: string): Promise<void> {
 
 /** Words that people try for a restore, with the command that does it. */
 const RESTORES = new Map([
-  ['backup restore', 'restore NAME --backup ID, or --at WHEN'],
+  ['backup restore', 'restore NAME --backup ID, or --at WHEN; for a stack add --data-only'],
   ['volume promote', 'restore TASK --backup ID'],
   ['volume restore', 'restore TASK:PATH'],
-  ['offsite restore', 'restore NAME --from TARGET --at WHEN'],
+  ['offsite restore', 'restore NAME --from TARGET --at WHEN; for a path add --delete'],
 ]);
 
 async function defineCommands(program: Command, args: readonly string[]): Promise<void> {

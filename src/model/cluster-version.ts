@@ -14,7 +14,7 @@ export const FIRST_RELEASED_VERSION = 7;
  */
 export const PREVIOUS_RELEASE = { version: '0.8.0', records: 14 } as const;
 
-const STEPS_FROM_OLDER_RELEASE = `upgrade the cluster to ${PREVIOUS_RELEASE.version} first; or run systemctl stop task-org-peer on every machine at once, and then on each install ${VERSION} and reboot`;
+const STEPS_FROM_OLDER_RELEASE = `keep the older release, and upgrade the cluster to ${PREVIOUS_RELEASE.version} first; or run systemctl stop task-org-peer on every machine at once, and then on each install ${VERSION} and reboot`;
 
 /** Of a release's version, such as 0.7.0. */
 export const isRetiredRelease = (version: string): boolean =>
@@ -23,7 +23,7 @@ export const isRetiredRelease = (version: string): boolean =>
 /** The refusal of a peer or a cluster from before the previous release. Its message has the steps, as a hint does not travel between peers. */
 export const tooOld = (what: string): TaskOrgError =>
   new TaskOrgError(
-    'refused',
+    'wrong_version',
     `${what} is older than release ${PREVIOUS_RELEASE.version}, and cannot run beside ${VERSION}: ${STEPS_FROM_OLDER_RELEASE}`,
   );
 

@@ -47,7 +47,12 @@ export class MemberChecks {
       this.#rejected.delete(`${peer} refused`);
       return this.#reject(connection, peer, new TaskOrgError('wrong_version', reason + steps));
     }
-    if (version < PREVIOUS_RELEASE.records) return this.#reject(connection, peer, tooOld('this peer'));
+    if (version < PREVIOUS_RELEASE.records)
+      return this.#reject(
+        connection,
+        peer,
+        new TaskOrgError('refused', tooOld(`the peer at ${addressOf(connection)}`).message),
+      );
     this.#rejected.delete(`${peer} wrong_version`);
     this.#rejected.delete(`${peer} refused`);
     return undefined;

@@ -3,7 +3,7 @@ import { listOnlyCopies } from '#model/history-loss.ts';
 import { describeFault, isAboutOriginals } from '#model/machine-faults.ts';
 import { describeRecovery } from '#services/api/outage-text.ts';
 import { quorumText } from '#services/api/quorum-text.ts';
-import type { NodeView, TaskList, TaskView } from '#services/api/schemas.ts';
+import type { ClusterView, NodeView, TaskList, TaskView } from '#services/api/schemas.ts';
 import type { ConsensusView } from '#services/api/views-consensus.ts';
 import type { ProblemFields } from '#services/api/feature-views.ts';
 import type { CapacityView } from '#features/cluster/capacity/model.ts';
@@ -41,8 +41,12 @@ function clusterProblems(cluster: ConsensusView): Problem[] {
 function machineProblems(
   { name, status, condition, faults = [], onlyCopies }: NodeView,
   hasQuorum: boolean,
+  rejected: ClusterView['rejected'] = [],
 ): Problem[] {
   const about = { kind: 'machine', name, next: `task-org node inspect ${name}` } as const;
+  const refusal = status === 'alive' ? undefined : rejected.find(({ peer }) => peer === name);
+  if (refusal)
+    return [{ ...about, problem: `refused by this machine: ${refusal.reason}`, next: 'task-org cluster status' }];
   if (status === 'left') return [];
   const seen = hasQuorum ? status : `${status} as seen from here; it may only be cut off from this machine`;
   const problem = onlyCopies ? `${seen}, with data that no other machine has` : seen;
@@ -177,7 +181,7 @@ function tieBreakerProblems(tieBreaker: TaskList['tieBreaker']): Problem[] {
 
 /** Most urgent first. Leave out `capacity` without a quorum, since it is then out of date. */
 export function problemsOf(
-  cluster: ConsensusView & Pick<TaskList, 'tieBreaker'>,
+  cluster: ConsensusView & Pick<TaskList, 'tieBreaker'> & Partial<Pick<ClusterView, 'rejected'>>,
   nodes: readonly NodeView[],
   tasks: ProblemFields & { readonly items: readonly TaskView[] },
   capacity: CapacityView | undefined,
@@ -193,7 +197,7 @@ export function problemsOf(
     ...(rebootProblem
       ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
       : []),
-    ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok)),
+    ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok, cluster.rejected)),
     ...(tasks.pausedUpdates ?? []).map(
       ({ stack, problem }): Problem => ({
         kind: 'update',
