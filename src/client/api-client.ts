@@ -8,6 +8,7 @@ import { expandDataDir, readTextFile } from '#adapters/host/text-file.ts';
 import { isRetiredRelease, tooOld } from '#model/cluster-version.ts';
 import { parseJson } from '#model/json.ts';
 import { VERSION } from '#model/version.ts';
+import { VERSION_HEADER } from '#model/wire.ts';
 import { type Context, findContext } from './contexts.ts';
 import { defaultDataDir } from './local-peer.ts';
 
@@ -139,22 +140,26 @@ export class ApiClient {
     body?: Body,
     signal?: AbortSignal,
   ): Promise<IncomingMessage> {
-    const send = (): Promise<IncomingMessage> => this.#send(method, path, headers, body, signal);
-    if (!this.#target.checksRelease || path === VERSION_PATH) return await send();
+    // A change waits for the check. The answer to a read usually makes it needless.
+    if (method !== 'GET') await this.#checkReleaseOnce(signal);
+    const response = await this.#send(method, path, headers, body, signal);
+    const version = response.headers[VERSION_HEADER];
+    if (typeof version === 'string' && !isRetiredRelease(version)) this.#releaseCheck ??= Promise.resolve();
+    else if (path !== VERSION_PATH)
+      await this.#checkReleaseOnce(signal).catch((error: unknown) => {
+        response.destroy();
+        throw error;
+      });
+    return response;
+  }
+
+  async #checkReleaseOnce(signal?: AbortSignal): Promise<void> {
+    if (!this.#target.checksRelease) return;
     this.#releaseCheck ??= this.#checkRelease(signal).catch((error: unknown) => {
       this.#releaseCheck = undefined;
       throw error;
     });
-    // A change waits for the check. A read runs beside it, and costs no second round trip.
-    if (method !== 'GET') return await this.#releaseCheck.then(send);
-    const sent = send();
-    return await Promise.all([this.#releaseCheck, sent]).then(
-      ([, response]) => response,
-      async (error: unknown) => {
-        void sent.then((response) => response.destroy()).catch(() => {});
-        throw error;
-      },
-    );
+    await this.#releaseCheck;
   }
 
   /** Any answer but a version is left to the request itself: the token may not be allowed to ask. */

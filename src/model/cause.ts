@@ -8,10 +8,6 @@ import { assertNever } from './ids.ts';
 
 /** First records version with `cause` in commands, records and facts. */
 export const CAUSES_VERSION = 10;
-/** First records version with the cause `queued`, the outage phase `queue` and the measured cost of starts. */
-export const START_QUEUE_VERSION = 12;
-/** First records version with the causes `filling` and `fill-failed`. */
-export const FILLING_VERSION = 13;
 
 const variant = <const K extends string, P extends TProperties>(kinds: K[], fields: P) =>
   Closed({ kind: Type.Enum(kinds), ...fields });

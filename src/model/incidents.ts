@@ -17,9 +17,6 @@ export const INCIDENT_KINDS = [
 ] as const;
 export type IncidentKind = (typeof INCIDENT_KINDS)[number];
 
-/** First records version with `backup-failed`. */
-export const BACKUP_INCIDENT_VERSION = 9;
-
 /** Longest reason, in characters. */
 export const INCIDENT_REASON_LENGTH = 512;
 /** Share of a task's history that incidents may take, so that a crash loop does not displace its placement decisions. */

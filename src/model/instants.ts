@@ -3,8 +3,6 @@ import { IndexSchema, WallSchema } from './record-schemas.ts';
 
 // A common instant is one backup of each data set of a stack, all of which show the data at the same moment.
 
-export const INSTANTS_VERSION = 14;
-
 /** A stack with more data sets has no common instants. */
 export const MAX_INSTANT_SETS = 64;
 

@@ -2,8 +2,6 @@ import type { NodeId } from './ids.ts';
 
 // Faults of a machine that is alive. Its own peer finds them and publishes them in its facts. See docs/machine-faults.md.
 
-/** The first records version whose facts have `faults`. */
-export const FAULTS_VERSION = 9;
 export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512, unreachable: 16, stacks: 32 } as const;
 
 /**

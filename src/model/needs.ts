@@ -5,9 +5,6 @@ import type { TaskSpec } from './task-spec.ts';
 
 // What a replica needs, and what a machine can give. A reservation is the need; without one, a measurement is.
 
-/** First records version with measured needs, the room of machines, and the cause `out-of-memory`. */
-export const NEEDS_VERSION = 12;
-
 const Bytes = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const Cores = Type.Number({ minimum: 0, maximum: 4096 });
 

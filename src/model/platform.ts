@@ -34,8 +34,6 @@ export function canRun(arch: string, platform: string): boolean {
   return [arch, ALSO_RUNS.get(ociName(arch)) ?? arch, ''].some((one) => platformOf(one) === platform);
 }
 
-/** The records version from which pins and facts name a variant, such as the `v3` of `linux/amd64/v3`. */
-export const VARIANTS_SINCE = 11;
 export const VARIANT_PATTERN = '^v\\d{1,2}(\\.\\d{1,2})?$';
 
 export interface Built {

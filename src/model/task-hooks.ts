@@ -3,7 +3,6 @@ import { Closed } from './closed.ts';
 
 // Commands that run around a container's start and stop. src/features/applications/lifecycle-hooks runs them.
 
-export const HOOKS_VERSION = 15;
 /** How long all `preStop` hooks of a replica may take. Its stop grace begins afterwards. */
 export const PRE_STOP_MS = 60_000;
 const MAX_HOOKS = 16;

@@ -49,3 +49,5 @@ export const BULK_CHUNK_BYTES = 65_535 - 16 - 12 - 5;
 export const SCHEDULED_HEADER = 'task-org-scheduled';
 /** The URL-encoded name of the peer to which the page believes that it sends a change. */
 export const PEER_HEADER = 'task-org-peer';
+/** In the API's answers: the peer's release. 0.8.0 and earlier send none, and are asked for theirs. */
+export const VERSION_HEADER = 'task-org-version';

@@ -50,7 +50,7 @@ export interface TaskBackups {
   keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   /** Returns once the newest backup has all that a stopped slot wrote on that machine. Needs records version 9. */
   saveStopped(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
-  /** Whether the slot's final backup is running on that machine. Releases up to 0.6.0 do not know the question. */
+  /** Whether the slot's final backup is running on that machine. */
   isSaving(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<boolean>;
   /** Whether the holders know that the newest backup was taken after the slot's last replica had stopped on `ranLast`. */
   isFinal(set: DataSetId, ranLast: NodeId): Promise<boolean>;

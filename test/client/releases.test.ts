@@ -5,6 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { ApiClient, resolveTarget } from '#client/api-client.ts';
 import { isRetiredRelease, PREVIOUS_RELEASE } from '#model/cluster-version.ts';
 import { VERSION } from '#model/version.ts';
+import { VERSION_HEADER } from '#model/wire.ts';
 import { createApi } from '#services/api/server.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
 import { fetchIdentity } from '#features/applications/compose/cli/identity.ts';
@@ -56,6 +57,7 @@ it('up goes on without the lookups that a peer of the previous release lacks', a
 it('a peer refuses a client that names an older release, and no other program', async () => {
   const app = await createApi((await recordsApi()).ctx, []);
   onTestFinished(() => app.close());
+  expect((await app.inject('/v1/unknown')).headers[VERSION_HEADER]).toBe('0');
   const ask = (agent: string) => app.inject({ url: '/v1/openapi.json', headers: { 'user-agent': agent } });
   expect((await ask('task-org/0.7.0')).json().error).toMatchObject({
     code: 'wrong_version',

@@ -4,7 +4,7 @@ import { notListed, throwIfRefused } from '#adapters/libp2p/admission.ts';
 import { decodeError, encodeError } from '#adapters/libp2p/framed-stream.ts';
 import { packError, unpackError } from '#adapters/worker/messages.ts';
 import { TaskOrgError, toTaskOrgError } from '#model/errors.ts';
-import { isReplicationWarning, networkProblemsIn } from '#model/released/error-texts.ts';
+import { networkProblemsIn } from '#model/released/error-texts.ts';
 import * as frames from '#services/remote/stream-frames.ts';
 import { notStored } from '#storage/blobs/replicate.ts';
 import { ApiClient } from '#client/api-client.ts';
@@ -55,9 +55,7 @@ describe('the texts of released versions', () => {
     expect(refusal('proof does not match')).toThrow(expect.objectContaining({ kind: undefined }));
   });
 
-  it('mark warnings about replication and problems of the service network', () => {
-    expect(isReplicationWarning('replication of db does not cover /srv, a path of the machine')).toBe(true);
-    expect(isReplicationWarning('db gets the real Docker socket')).toBe(false);
+  it('mark problems of the service network', () => {
     expect(networkProblemsIn(['service network: nft is missing', 'the clock is wrong'])).toEqual(['nft is missing']);
   });
 });

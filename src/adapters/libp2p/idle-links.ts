@@ -93,7 +93,6 @@ export class IdleLinks {
   async #suspend(peer: NodeId, usage: Usage): Promise<void> {
     usage.hold = Promise.withResolvers();
     const asking = this.#links.get(peer)?.request(SUSPEND_METHOD, new Uint8Array(0), { timeoutMs: ASK_MS });
-    // An earlier release answers with an error, and keeps its link.
     const answer = await asking?.catch(() => undefined);
     if (answer?.[0] !== 1 || this.#open.get(peer) !== usage || !this.#isIdle(peer)) return release(usage);
     usage.agreedPath = this.#hooks.pathOf(peer);

@@ -18,8 +18,6 @@ export interface StoreCandidate {
   readonly zone: string | undefined;
 }
 
-/** From this records version on, large backups are sent under a lease, and only to machines with room for them. */
-export const LEASES_VERSION = 13;
 /** Below this size, a further whole backup or a question about every chunk costs too little to matter. */
 export const isLargeData = (sizeBytes: number): boolean => sizeBytes >= 128 * 1024 * 1024;
 

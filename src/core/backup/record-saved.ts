@@ -8,8 +8,6 @@ import { OK, refused } from '../state/results.ts';
 import { isShuttingDown, SHUTDOWN_WAIT_VERSION } from '../state/shutdown.ts';
 import type { ClusterState } from '../state/types.ts';
 
-export const SAVED_VERSION = 11;
-
 /** A machine that shuts down stops its replicas while their slots are still assigned to it. */
 const mayRun = (state: ClusterState, { state: slotState }: SlotRecord): boolean =>
   slotState.kind === 'assigned' &&

@@ -12,8 +12,6 @@ import type { BatchJob, Change, ClusterState } from './types.ts';
 // Applies the evictions of a `slot.assign`. The victims are closed in the same log entry, so either both happen or
 // neither, and no other slot can take the freed capacity.
 
-export const PREEMPTION_VERSION = 9;
-
 /** Puts every job below every service: priorities run from -1000 to 1000. */
 const JOB_OFFSET = 2001;
 /** Below every job, so a test stack is placed and started last, and evicts nothing. */

@@ -8,11 +8,9 @@ import type { ClusterState } from './types.ts';
 // Before a planned restart, and while its machine is overloaded, a peer commits a record that lets its exclusive replicas run
 // for longer without a renewal. ../lease/README.md ("Extended leases") has the safety argument.
 
-export const RESTART_LEASE_VERSION = 11;
 /** R. Holder and master must agree on it, so another value needs another records version. It ends before the master's wait for a restart. */
 export const RESTART_LEASE_MS = 44_000;
 
-export const OVERLOAD_LEASE_VERSION = 12;
 /** The record states this length, so releases need not agree on it. */
 export const OVERLOAD_LEASE_MS = 12_000;
 

@@ -5,6 +5,7 @@ import { withNames } from '#core/state/peer-name.ts';
 import { isRetiredRelease } from '#model/cluster-version.ts';
 import { type ErrorCode, NotAllowed, TaskOrgError, toTaskOrgError } from '#model/errors.ts';
 import { LIMITS } from '#model/limits.ts';
+import { VERSION_HEADER } from '#model/wire.ts';
 import type { ApiContext } from './context.ts';
 import { registerJsonParser } from './json-body.ts';
 import { compileSerializer, compileValidator, hiddenRoute, type Routes, TAGS, tagsOf } from './openapi.ts';
@@ -86,7 +87,9 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
       },
     });
   });
-  app.addHook('onRequest', async ({ headers }) => {
+  app.addHook('onRequest', async ({ headers }, reply) => {
+    // On the raw response, so that streamed answers have it too.
+    reply.raw.setHeader(VERSION_HEADER, ctx.version);
     const version = /^task-org\/(\d+\.\d+\.\d+)/.exec(headers['user-agent'] ?? '')?.[1];
     if (version !== undefined && isRetiredRelease(version))
       throw new TaskOrgError('wrong_version', `this task-org (${version}) is too old for the peer (${ctx.version})`, {

@@ -16,6 +16,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
+import { VERSION } from '#model/version.ts';
+import { VERSION_HEADER } from '#model/wire.ts';
 
 const DIST = join(import.meta.dirname, '../../../dist');
 
@@ -26,6 +28,7 @@ async function scene() {
   const requests: string[] = [];
   const peer = createServer(({ url = '' }, response) => {
     requests.push(new URL(url, 'http://peer').pathname);
+    response.setHeader(VERSION_HEADER, VERSION);
     response.end(JSON.stringify({ tasks: [{ id: 'one', name: 'shop-web', service: 'web', slots: [] }] }));
   }).listen(join(home, 'api.sock'));
   await once(peer, 'listening');

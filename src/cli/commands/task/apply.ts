@@ -9,7 +9,6 @@ import { type Listing, print, printWarnings } from '#terminal/output.ts';
 import { wholeSeconds } from '#terminal/time-options.ts';
 import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
-import { isReplicationWarning } from '#model/released/error-texts.ts';
 
 export function applyCommand(program: Command): void {
   const command = program
@@ -55,14 +54,10 @@ export function applyCommand(program: Command): void {
             done = done === 'updated' ? 'updated and started' : 'started';
           }
         }
-        const {
-          id,
-          warnings = [],
-          replicationWarnings,
-        }: Pick<SubmitView, 'id' | 'warnings' | 'replicationWarnings'> = existing ??
-        (await client.json<SubmitView>('POST', '/v1/tasks', document));
+        const { id, replicationWarnings = [] }: Pick<SubmitView, 'id' | 'replicationWarnings'> =
+          existing ?? (await client.json<SubmitView>('POST', '/v1/tasks', document));
         // The other warnings are for people who come from docker run.
-        printWarnings(replicationWarnings ?? warnings.filter(isReplicationWarning));
+        printWarnings(replicationWarnings);
         ids.push(id);
         print(`${name} ${done}`);
       }

@@ -11,7 +11,7 @@ import { createRelays } from './service/relays.ts';
 import { addRoutes } from './service/routes.ts';
 import { testStackViews } from './views.ts';
 
-export { type TestStackDataService, createTestStackDataService } from './machine/service.ts';
+export { createTestStackDataService } from './machine/service.ts';
 export { withTestStackRoot } from './machine/layout.ts';
 export { testStackLeftovers } from './machine/service.ts';
 

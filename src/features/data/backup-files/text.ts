@@ -32,7 +32,7 @@ export const confirmationOf = (plan: RestorePlan): Partial<RestoreRequest> =>
       };
 
 /** Saves a second reading of the files that the plan has found intact. */
-export const readAgain = ({ differing }: RestorePlan): Partial<RestoreRequest> =>
+const readAgain = ({ differing }: RestorePlan): Partial<RestoreRequest> =>
   differing !== undefined && differing.count === differing.paths.length ? { differing: differing.paths } : {};
 
 /** What to say instead of "is back" after a restore without a restart that added fewer entries than `planned`. */

@@ -27,7 +27,11 @@ const newDirectory = () => fs.mkdtempSync(join(base, 'd'));
 beforeAll(async () => {
   base = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'git-layouts-')));
   const body = JSON.stringify({ error: { code: 'not_found', message: 'no stack' } });
-  const api = createServer((_, response) => response.writeHead(404, { 'content-type': 'application/json' }).end(body));
+  const api = createServer(({ url = '' }, response) =>
+    /\/(tasks|imported-binds)$/.test(url)
+      ? response.end('{"items":[]}')
+      : response.writeHead(404, { 'content-type': 'application/json' }).end(body),
+  );
   await once(api.listen(join(base, 'api.sock')), 'listening');
   return () => {
     api.close().closeAllConnections();

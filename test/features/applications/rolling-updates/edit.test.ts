@@ -47,8 +47,8 @@ const PIN = {
   newestSeenAt: 1,
 };
 
-async function editor(path: string, deployPath: string, body: object, version = 14) {
-  const api = await recordsApi(version);
+async function editor(path: string, deployPath: string, body: object) {
+  const api = await recordsApi();
   await api.call('POST', '/secrets', { name: 'key', data: '' });
   expect(await api.call('POST', deployPath, body)).not.toHaveProperty('error');
   const read = (): Promise<Definition> => api.call('GET', `${path}/definition`);
@@ -62,7 +62,7 @@ async function editor(path: string, deployPath: string, body: object, version = 
   };
   return { ...api, ...opened, read, edit, overtake };
 }
-const editTask = (document: object = WEB, version = 14) => editor('/tasks/web', '/tasks', document, version);
+const editTask = (document: object = WEB) => editor('/tasks/web', '/tasks', document);
 const editStack = () => editor('/stacks/shop', '/stacks', { compose: SHOP, env: 'KEY=hunter2' });
 
 describe('editing a task', () => {
@@ -113,11 +113,6 @@ describe('editing a task', () => {
         'changed after this edit began',
       );
     expect(task('web').spec).toMatchObject({ priority: 5, env: { MODE: 'a' } });
-  });
-
-  it('waits for the upgrade of every machine', async () => {
-    const { edit } = await editTask({ name: 'web', image: 'nginx:1' }, 8);
-    expect((await edit('nginx:1', 'nginx:2')).error?.message).toContain('upgrade');
   });
 });
 

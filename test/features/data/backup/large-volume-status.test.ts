@@ -3,12 +3,13 @@ import { dataRiskOf } from '#features/monitoring/status/text.ts';
 import type { NodeFacts } from '#model/facts.ts';
 import type { TaskDataView } from '#services/api/schemas-data.ts';
 import { POLICY } from '#test/core/state/fixtures.ts';
-import { N1, N2, N4, replicatedCluster } from '#test/fixtures/replicated-cluster.ts';
+import { N1, N2, N3, N4, replicatedCluster } from '#test/fixtures/replicated-cluster.ts';
 
 // n1 runs the task and has a disk of 1 TB. n3 holds its backup of 100 GB, and n2 and n4 hold none.
 
 function viewWith(diskBytes: number, diskUsedBytes: number, history?: 'one-machine') {
   const cluster = replicatedCluster({ spec: { backup: { ...POLICY, copies: 2, ...(history && { history }) } } });
+  for (const set of cluster.state.dataSets.values()) Object.assign(set.backups[0] ?? {}, { holders: [N3] });
   for (const id of [N1, N2, N4]) {
     const facts = cluster.facts.get(id) as NodeFacts;
     const [size, used] = id === N1 ? [1e12, 0] : [diskBytes, diskUsedBytes];

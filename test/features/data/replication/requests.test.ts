@@ -205,8 +205,5 @@ it('a job follows the same rules', async () => {
     name: submitJob.name,
     body: { spec: parsed.ok && parsed.spec, requestId: 'r' },
   };
-  expect((await recordsApi(8)).run(command)).toMatchObject({
-    reason: expect.stringContaining("replication' is not supported"),
-  });
-  expect((await recordsApi(9)).run(command)).toEqual({ ok: true });
+  expect((await recordsApi()).run(command)).toEqual({ ok: true });
 });
