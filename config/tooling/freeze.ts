@@ -1,7 +1,6 @@
 // Freezes the command line, and the schemas of the current records version, for a release. See "Release" in docs/architecture.md.
 import { createHash } from 'node:crypto';
 import { appendFileSync, existsSync, writeFileSync } from 'node:fs';
-import { RELEASED } from '#model/released/commands.ts';
 import { VERSION } from '#model/version.ts';
 import { RECORDS_VERSION } from '#model/wire.ts';
 import { currentCommandLine } from './command-line.ts';

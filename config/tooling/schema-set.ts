@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import { createCatalog } from '#core/state/catalog.ts';
 import { FEATURE_CORES } from '#features/cores.ts';
 import { COMMAND_SCHEMAS } from '#model/commands.ts';

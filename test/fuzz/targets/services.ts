@@ -183,6 +183,8 @@ const diskUsage: FuzzTarget = {
     encode({
       ...{ ...amounts, sizeBytes: 90, freeBytes: 9, backupRoomBytes: 4, imageBytes: null, logBytes: 1, otherBytes: 1 },
       ...{ keepFreeBytes: 5, promisedBytes: 1, trashBytes: 3, givesWay: [{ kind: 'trash', bytes: 3 }] },
+      reclaimableBytes: 3,
+      plannedBackupRoomBytes: 7,
       ...{ isPartial: false, ageMs: 5, freeing: { bytes: 7, inMs: 90_000 }, dataSets: [{ id: 'db.0', ...amounts }] },
     }),
   ],

@@ -7,6 +7,7 @@ import { agree, proveAsDialler, secretKey } from '#adapters/libp2p/admission.ts'
 import { FrameChannel } from '#adapters/libp2p/frame-channel.ts';
 import { admissionProtocol } from '#adapters/libp2p/gate.ts';
 import { type BuiltNode, createNode, startNode } from '#adapters/libp2p/node.ts';
+import { localPeerInfo } from '#adapters/libp2p/peer-info.ts';
 import { createLibp2pTransport, type Libp2pTransport } from '#adapters/libp2p/transport.ts';
 import type { Libp2pTransportOptions } from '#adapters/libp2p/transport-options.ts';
 import { type ClusterId, clusterId, type NodeId, nodeId } from '#model/ids.ts';
@@ -74,6 +75,9 @@ export function closed(connection: Connection): Promise<void> {
   });
 }
 
+/** All raw connections come from one process of this release. */
+const RAW_INFO = localPeerInfo();
+
 /** A correct admission by a bare node that knows the secret: what a broken or evil member could do. */
 export async function admitRaw(
   node: BuiltNode & { readonly id: NodeId },
@@ -84,11 +88,17 @@ export async function admitRaw(
   const stream = await connection.newStream(admissionProtocol(cluster));
   const channel = new FrameChannel(stream, 1 << 16);
   const listener = nodeId(connection.remotePeer.toString());
-  await proveAsDialler(channel, 'member', [secretKey(secret, cluster, true)], {
-    clusterId: cluster,
-    dialler: node.id,
-    listener,
-  });
+  await proveAsDialler(
+    channel,
+    'member',
+    [secretKey(secret, cluster, true)],
+    {
+      clusterId: cluster,
+      dialler: node.id,
+      listener,
+    },
+    RAW_INFO,
+  );
   await agree(
     channel,
     Promise.resolve(),

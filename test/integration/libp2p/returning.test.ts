@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { NodeId } from '#model/ids.ts';
 import type { TransportHandlers } from '#ports/transport.ts';
-import { admitRaw, dialRaw, introduce, never, Rig, type TestPeer } from './harness.ts';
+import { introduce, never, Rig, type TestPeer } from './harness.ts';
 
 describe('a peer that missed rotations', () => {
   let rig = new Rig();
@@ -80,14 +80,5 @@ describe('a peer that missed rotations', () => {
     // A voter vouches for it.
     introduce(stale, newer);
     await dial(stale, newer);
-  });
-
-  test('of an earlier release needs a common secret, and gets the refusal that it knows', async () => {
-    const [member, raw] = [await rotated(12), await rig.raw()];
-    member.transport.setPeers([{ id: raw.id, addresses: [] }]);
-    const admit = async (rotation: number): Promise<void> =>
-      admitRaw(raw, await dialRaw(raw, member), secrets[rotation] as Uint8Array);
-    await expect(admit(8)).rejects.toMatchObject({ message: 'none of the secrets is known here' });
-    await admit(9);
   });
 });
