@@ -113,6 +113,7 @@ export function isOneShot(state: Pick<ClusterState, 'tasks'>, { spec, hasComplet
   return !hasDependents(state, spec);
 }
 
+export const hasExited = (task: TaskRecord): boolean => task.slots.length > 0 && hasEnded(task);
+
 /** Only an order to start or to change such a task may run it again. */
-export const isExitedService = (task: TaskRecord): boolean =>
-  isService(task.spec) && task.slots.length > 0 && hasEnded(task);
+export const isExitedService = (task: TaskRecord): boolean => isService(task.spec) && hasExited(task);

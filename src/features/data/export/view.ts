@@ -31,7 +31,7 @@ import type { ClusterState } from '#core/state/types.ts';
 import type { TakenInstant } from '#ports/task-backups.ts';
 import type { ApiContext } from '#services/api/context.ts';
 import { REPLICATION_SETTING } from '#core/state/default-protection.ts';
-import { hasDependents, isExitedService } from '#core/state/restarts.ts';
+import { hasDependents, hasExited } from '#core/state/restarts.ts';
 import { Nullable } from '#services/api/schemas-data.ts';
 import { isThere } from '#services/api/task-data.ts';
 import { findTask } from '#services/api/views.ts';
@@ -287,11 +287,8 @@ function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number
     name: spec.name,
     document: documentOf(spec),
     // The queue is not exported, so a restore must not run the command of the job that has the volumes now.
-    // Nor may it run a service that has exited, unless another cannot start without that.
-    desired:
-      holdsSharedVolumes(spec) || (isExitedService(task) && !hasDependents(ctx.driver.peer.state(), spec))
-        ? 'stopped'
-        : task.desired,
+    // Nor may it run a task that has exited, unless another cannot start without that.
+    desired: holdsSharedVolumes(spec) || (hasExited(task) && !hasDependents(state, spec)) ? 'stopped' : task.desired,
     ...(spec.imagePins && { pins: spec.imagePins }),
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
     unprotectedPaths: [...dataLocation(ctx.driver.peer.state(), task).leftBehind],

@@ -1,0 +1,25 @@
+import { expect, it } from 'vitest';
+import { viewExport } from '#features/data/export/view.ts';
+import { assign, end, submit } from '#test/core/state/fixtures.ts';
+import { testStackSite } from '#test/features/applications/test-stacks/site.ts';
+
+it('exports a task that has exited as stopped, unless another depends on it', async () => {
+  const { run, ctx, web } = await testStackSite(false);
+  for (const name of ['report', 'crashed', 'migrate', 'server']) {
+    run(submit(name));
+    run(assign(name, 0, 1, 'n1'));
+  }
+  run(submit('app', { dependsOn: [{ task: 'migrate', condition: 'completed' }] }));
+  for (const id of ['report', 'migrate', web.id]) run(end(id, 0, 1));
+  run(end('crashed', 0, 1, 'failed'));
+
+  const { tasks } = viewExport(ctx, {}, { images: [], seeds: [], dataOwners: [] });
+  expect(Object.fromEntries(tasks.map(({ name, desired }) => [name, desired]))).toEqual({
+    [web.spec.name]: 'stopped',
+    report: 'stopped',
+    crashed: 'stopped',
+    migrate: 'running',
+    server: 'running',
+    app: 'running',
+  });
+});
