@@ -77,7 +77,7 @@ describe.skipIf(lacks('newer-engine', 'lab', ...PROGRAMS))('an upgrade of Docker
   it('would lose that traffic without our raw rule, which the peer restores', async () => {
     const { vip } = await net.ready('far');
     await eventually(async () => {
-      await lab.run(2, ['sh', '-c', 'iptables -t raw -S | grep taskorg_ | sed s/^-A/-D/ | xargs -r iptables -t raw']);
+      await lab.run(2, ['sh', '-c', 'iptables -t raw -S | grep taskorg_ | sed s/^-A/-D/ | xargs -rL1 iptables -t raw']);
       return from(1, 'near', vip);
     }).toMatch(/^curl: \(28\)/);
     await expectTraffic();
