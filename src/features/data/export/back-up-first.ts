@@ -44,12 +44,15 @@ export async function backUpNow(
       if (runs) await client.json('POST', `/v1/tasks/${id}/backup?slot=${slot}`, undefined, signal);
       else if (isStopped) await client.json('POST', `/v1/export/save/${set}`, undefined, signal);
     } catch (error) {
-      // The task may have stopped or started since it was listed, as the task of a scheduled job does.
+      const { code, message } = toTaskOrgError(error);
+      // The task may have stopped or started since it was listed, as the task of a scheduled job does. A stop aborts the backup.
       const view = await client.get<ExportView>(exportPath({ task: id }), signal).catch(() => undefined);
       signal?.throwIfAborted();
-      const now = slotsOf(view?.tasks ?? []).find((one) => one.set === set && one.runs !== runs);
+      const now = slotsOf(view?.tasks ?? []).find(
+        (one) => one.set === set && (one.runs !== runs || code === 'aborted'),
+      );
       if ((now?.runs || now?.isStopped) && attempt < BACKUP_ATTEMPTS) return await backUp(now, attempt + 1);
-      failed.set(set, toTaskOrgError(error).message);
+      failed.set(set, message);
     }
   }
   const instants: StackBackups['items'] = [];

@@ -375,3 +375,18 @@ it.each([
   };
   expect((await run()).problems).toEqual(problems);
 });
+
+it.each([
+  [2, []],
+  [3, ['db.0: as of its last backup: cancelled']],
+])('a task whose restart aborts its backup %i times', async (restarts, problems) => {
+  const { addTask, client, run } = await begin();
+  addTask('db');
+  const { json } = client;
+  let aborted = 0;
+  client.json = async (method, path) => {
+    if (path.includes('/backup?') && aborted++ < restarts) throw new TaskOrgError('aborted', 'cancelled');
+    return await json(method, path);
+  };
+  expect((await run()).problems).toEqual(problems);
+});
