@@ -52,14 +52,7 @@ describe.skipIf(lacks('volumes'))('a restore of a replicated volume', () => {
     rmSync(await at('film'));
     writeFileSync(await at('other'), Buffer.alloc(45 * MIB, 'new'), { flush: true });
     await db.survives(async () => {
-      const { code, stderr } = await cluster.cli(1, [
-        'volume',
-        'restore',
-        'db:/data/film',
-        '--backup',
-        backup,
-        '--yes',
-      ]);
+      const { code, stderr } = await cluster.cli(1, ['restore', 'db:/data/film', '--backup', backup, '--yes']);
       expect([code, stderr]).toEqual([1, expect.stringMatching(/needs 45 MiB.*size is 96 MiB.*--replication-size/s)]);
     });
     rmSync(await at('other'));
