@@ -156,10 +156,10 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', REGISTRY_NEEDS))(
       expect(await taskOrg('try', '--format', 'json')).toBe('');
     });
 
-    it('names the oldest backup if the time is earlier', async () =>
+    it('names the oldest point if the time is earlier', async () =>
       expect(await attempt('try', 'shop', '--at', '3d')).toMatchObject({
         code: 1,
-        stderr: expect.stringMatching(/has no backup from .* or earlier; the oldest is from/),
+        stderr: expect.stringMatching(/has no point from .* or earlier; the oldest is from/),
       }));
 
     it('works for a stack that is down, and leaves no secret behind', async () => {

@@ -222,7 +222,7 @@ test.skipIf(lacks('program:sqlite3'))("SQLite's main file is restored only toget
   ]);
   expect(fs.statSync(`${file}-wal`).size).toBeGreaterThan(0);
   const restore = `restore notes:/data/app.db --backup ${backup}`;
-  expect(await ok(`volume ${restore} --dry-run`)).toMatch(/SQLite .*app\.db-wal.*task-org restore .* --whole-database/);
+  expect(await ok(`${restore} --dry-run`)).toMatch(/SQLite .*app\.db-wal.*task-org restore .* --whole-database/);
   expect(await run(`${restore} -y`)).toMatchObject({ code: 1, stderr: expect.stringContaining('--part-of-database') });
   const done = await ok(`${restore} -y --whole-database`);
   expect(done).toMatch(/delete .*app\.db-wal/);
