@@ -7,8 +7,6 @@ import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 import { engineStartedAt } from './engine-start.ts';
 
-const OPEN_TIMEOUT_MS = 10_000;
-
 /** A cache of the engine's containers, at most BOOT_LIMITS.replicas. All of it can be read back from the engine. */
 export interface ContainerRuntimeState {
   readonly containers: Map<ReplicaId, { readonly id: string; readonly target: KillTarget }>;
@@ -30,9 +28,9 @@ export interface Engine {
   readonly pins: CpuPins;
 }
 
-/** Asks the engine once who it is. */
+/** Asks the engine once who it is. That is among its slowest answers, since it runs other programs for their versions. */
 export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<Engine> {
-  const docker = dockerClient(api, { signal, timeoutMs: OPEN_TIMEOUT_MS });
+  const docker = dockerClient(api, { signal });
   const [info, startedAt] = await Promise.all([
     docker.info() as Promise<{
       DockerRootDir?: string;
@@ -41,7 +39,7 @@ export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<E
       MemTotal?: number;
       SecurityOptions?: readonly string[] | null;
     }>,
-    engineStartedAt(api, { signal, timeoutMs: OPEN_TIMEOUT_MS }),
+    engineStartedAt(api, { signal }),
   ]);
   const cores = usableCores();
   const count = info.NCPU ?? cores.length;

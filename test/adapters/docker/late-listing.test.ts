@@ -2,7 +2,7 @@ import { Readable } from 'node:stream';
 import { expect, test } from 'vitest';
 import { containerBody } from '#adapters/docker/container-spec.ts';
 import { createDockerRuntime } from '#adapters/docker/docker-runtime.ts';
-import type { Call, EngineApi } from '#adapters/docker/engine-api.ts';
+import { CALL_TIMEOUT_MS, type Call, type EngineApi } from '#adapters/docker/engine-api.ts';
 import { clusterId, nodeId } from '#model/ids.ts';
 import { SILENT_LOG } from '#ports/log.ts';
 import type { RuntimeEvent } from '#ports/runtime.ts';
@@ -38,5 +38,18 @@ test('an end of which an event has told is not taken back by a listing that come
   // Started again by hand: the listing is believed from now on.
   Object.assign(shown, { State: 'running', Status: 'Up 1 second' });
   expect(await state()).toEqual([{ running: true, exitCode: null }]);
+  await runtime.close();
+});
+
+test('lists the containers of a starved engine, which takes a minute for /info', async () => {
+  const engine = {
+    async call({ path, timeoutMs = CALL_TIMEOUT_MS }: Call) {
+      if (path === '/info' && timeoutMs < 60_000) throw new Error('no answer');
+      return path === '/containers/json' ? [] : {};
+    },
+  } as unknown as EngineApi;
+  const owner = { clusterId: clusterId('c1'), nodeId: nodeId('n1') };
+  const runtime = createDockerRuntime({ ...owner, log: SILENT_LOG }, { api: engine });
+  expect(await runtime.list(AbortSignal.timeout(50_000))).toEqual([]);
   await runtime.close();
 });
