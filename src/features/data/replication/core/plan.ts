@@ -143,6 +143,7 @@ export function planCopies(input: PlanInput): CopyPlan {
     ].map(Number);
   const byRank = (a: { rank: number[] }, b: { rank: number[] }): number =>
     a.rank.reduce((order, value, i) => order || (b.rank[i] ?? 0) - value, 0);
+  const hasAllCopies = volume.inSync.filter(view.isAlive).length >= policy.copies;
   const targets: NodeId[] = [];
   const candidates = new Set([...view.state.peers.keys()].filter(canHold));
   while (targets.length < policy.copies - 1 && candidates.size > 0) {
@@ -151,9 +152,10 @@ export function planCopies(input: PlanInput): CopyPlan {
       .sort(byRank)
       .map(({ node }) => node);
     const allowed = ranked.filter((node) => !excluded.includes(node));
-    // A copy where the task cannot run still protects the data.
+    // A copy where the task cannot run still protects the data. Once it is in sync, a failing machine is worth trying for the failover.
     const best =
       ranked.find((node) => (node === moveTo || !input.failing.includes(node)) && input.canRun(node)) ??
+      ranked.find((node) => hasAllCopies && input.canRun(node)) ??
       allowed.find(isMember) ??
       allowed[0] ??
       (ranked[0] as NodeId);
