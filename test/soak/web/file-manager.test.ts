@@ -3,7 +3,6 @@ import * as fs from 'node:fs';
 import { join } from 'node:path';
 import type { Browser, Page, Request } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { until } from '#chaos/scenario/until.ts';
 import { TaskOrgClient } from '#entry/index.ts';
 import type { RestorePlan, Snapshots } from '#features/data/backup-files/schemas.ts';
 import { accessibilityProblems, launchBrowser } from '#test/fixtures/browser.ts';
@@ -41,6 +40,8 @@ const READ_TILES = `{
 const cluster = new TestCluster(PATIENT);
 const client = new TaskOrgClient({ dataDir: cluster.dataDir(1) });
 const errors: string[] = [];
+/** Tells a slow browser from a slow peer after a failure. */
+const traffic: string[] = [];
 let browser: Browser;
 let page: Page;
 let port: number;
@@ -110,7 +111,6 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
   beforeAll(async () => {
     const formed = cluster.fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
     [browser, port] = await Promise.all([launchBrowser(), freePort(), formed]);
-    await until('records version 13', WAIT_MS, async () => (await cluster.cluster(2)).version.current >= 13);
     await client.tasks.submit(
       sleeper('album', {
         command: [process.execPath, '-e', APPLICATION, String(port)],
@@ -125,11 +125,15 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     page.setDefaultTimeout(WAIT_MS);
     page.on('pageerror', (error) => errors.push(error.message));
     page.on('console', (line) => line.text().includes('Content Security Policy') && errors.push(line.text()));
+    const note = (what: string, url: string) => traffic.push(`${new Date().toISOString()} ${what} ${url}`);
+    page.on('request', (one) => note('sent', one.url()));
+    page.on('response', (one) => note(String(one.status()), one.url()));
     await page.goto((await cluster.cli(2, ['ui', '--print'])).stdout.trim());
     await see('album');
   });
   afterEach(async ({ task }) => {
-    if (task.result?.state === 'fail') console.error((await page.locator('main').textContent())?.slice(0, 20_000));
+    if (task.result?.state === 'fail')
+      console.error((await page.locator('main').textContent())?.slice(0, 2000), traffic.slice(-80));
     expect(errors.splice(0)).toEqual([]);
   });
   afterAll(() => Promise.all([browser?.close(), cluster.dispose()]));
