@@ -19,6 +19,12 @@ const MACHINE = 3;
 const IMAGE = 'taskorg-test/stateful:1';
 /** A cluster chooses one of twelve /14 ranges. Its containers get the second /16 of that, and new addresses at each start. */
 const CONTAINER_NETWORKS = Array.from({ length: 12 }, (_, i) => 193 + 4 * i);
+/** A container's address, interface and MAC address. */
+const OF_CONTAINER = [
+  `10[.](${CONTAINER_NETWORKS.join('|')})[.][0-9]+[.][0-9]+`,
+  'veth[0-9a-f]{7}',
+  '([0-9a-f]{2}:){5}[0-9a-f]{2}',
+];
 const WAIT = { timeout: 60_000, interval: 500 };
 
 const service = (more: object, node = 'node1') => ({
@@ -63,7 +69,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
         volumes: 'docker volume ls -q',
         networks: "docker network ls --format '{{.Name}}'",
         mounts: "cut -d' ' -f5 /proc/self/mountinfo | grep -e ^/var/lib/ -e ^/run/ | grep -v -e /overlay -e /netns/",
-        rules: `nft -s list ruleset | sed -E 's/10[.](${CONTAINER_NETWORKS.join('|')})[.][0-9]+[.][0-9]+/CONTAINER/g'`,
+        rules: `nft -s list ruleset | sed -E 's/${OF_CONTAINER.join('|')}/CONTAINER/g'`,
         links: 'find /var/lib/docker/task-org-subpaths-* -mindepth 1 2>/dev/null || true',
         files: `cd ${dataDir} && find . ${skipped.map((name) => `-path ./${name} -prune -o`).join(' ')} -print | grep -e copy -e copies/ -e volumes/ -e work/ || true`,
         outside: `cd ${home}/outside && find media -printf '%p %s %T@\\n'`,
@@ -183,7 +189,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:nft', 'program:conntrac
     });
 
     it('starts a group without replication, and leaves nothing when it expires', async () => {
-      const testStack = await begin('wiki', '--for', '15s');
+      const testStack = await begin('wiki', '--for', '45s');
       expect(await inside(testStack, 'editor', 'cat /pages/one')).toBe('page');
       await expect.poll(() => taskOrg('events'), WAIT).toContain(`${testStack} of stack wiki has ended`);
       await expectNothingLeft();
