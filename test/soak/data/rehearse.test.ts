@@ -27,7 +27,10 @@ test('a restore beside the original cluster leaves out its schedules and process
   await original.kill(1);
   await spare.stop(1);
   await spare.restart(1);
-  expect(await restore()).toContain('left out: schedule invoices');
+  expect(await spare.cli(1, ['cluster', 'restore', '--from', ...files])).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/left out: schedule invoices.*app does not run yet/s),
+  });
   expect(await hasSchedule()).toBe(false);
   expect(await restore('--take-over')).not.toContain('warning');
   expect(await hasSchedule()).toBe(true);
