@@ -14,7 +14,9 @@ export async function until<T>(
   let last: unknown;
   const askOnce = async () => {
     try {
-      return await ask();
+      const answer = await ask();
+      last = undefined;
+      return answer;
     } catch (error) {
       if (isFinal(error)) throw error;
       last = error;

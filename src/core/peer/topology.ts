@@ -44,10 +44,13 @@ export function createTopology(
   seeds: readonly KnownPeer[],
   introduced: readonly KnownPeer[] = [],
 ): Topology {
-  let peers = new Map<NodeId, KnownPeer>(seeds.filter((p) => p.id !== self).map((p) => [p.id, p]));
+  const others = (known: readonly KnownPeer[]) => known.filter((p) => p.id !== self).map((p) => [p.id, p] as const);
+  const vouched = new Map(others(introduced.slice(0, MAX_VOUCHED)));
+  let peers = new Map(others(seeds));
+  // Its stored records may not name this peer yet, and then nothing refreshes this list.
+  for (const [id, peer] of vouched) peers.getOrInsert(id, peer);
   let ids: NodeId[] = [self, ...peers.keys()];
   let listed = false;
-  const vouched = new Map(introduced.slice(0, MAX_VOUCHED).flatMap((p) => (p.id === self ? [] : [[p.id, p] as const])));
 
   // Behind NAT, the member that admitted this peer may not know the address at which it was reached.
   const sponsor = seeds.slice(0, 1).map(({ id, addresses }) => ({ id, addresses: addresses.slice(0, 1) }));

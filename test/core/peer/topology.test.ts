@@ -10,3 +10,11 @@ test('the address at which a peer joined outlasts the arrival of the records', (
   topology.refresh({ peers } as unknown as ClusterState, new Map());
   expect(topology.peers()).toEqual([{ id: vm, addresses: ['inside', 'outside'] }]);
 });
+
+test('a member whose stored records do not name it yet knows the machines of a new token', () => {
+  const [self, gone, present] = [nodeId('self'), nodeId('gone'), nodeId('present')];
+  const topology = createTopology(self, [{ id: gone, addresses: ['old'] }], [{ id: present, addresses: ['new'] }]);
+  topology.refresh({ peers: new Map() } as unknown as ClusterState, new Map());
+  expect(topology.ids()).toEqual([self, gone, present]);
+  expect(topology.isIntroduced(present)).toBe(true);
+});
