@@ -120,7 +120,7 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
       await until('a second machine has it', WAIT_MS, async () => (await pinnedOn(2)) !== '');
       await cli(['stop', 'shop']);
       await until('it is gone', WAIT_MS, async () => {
-        await docker(1, 'container', 'prune', '-f');
+        await docker(1, 'container', 'prune', '-f', '--filter', 'label=org.task-org.task');
         return (await docker(1, 'ps', '-aqf', 'name=taskorg-shop')).trim() === '';
       });
       for (const host of [1, 2]) await docker(host, 'rmi', '-f', await pinnedOn(host));
