@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import type { ImageUser } from '#adapters/docker/images/image-users.ts';
 import { createState } from '#core/state/snapshot.ts';
+import { stackEventSpecs } from '#core/state/stack-events.ts';
 import { trashedTasks } from '#core/state/trash.ts';
 import { createImageRemoval } from '#features/applications/images/service/image-removal.ts';
 import { nodeId } from '#model/ids.ts';
@@ -20,8 +21,10 @@ async function remove({
   const untagged: string[] = [];
   const state = {
     ...createState(),
-    // The trash does not keep an image that the user names.
-    tables: new Map([[trashedTasks.prefix, new Map([['1/app', { image: 'app:1' }]])]]),
+    // Neither the trash nor a stack's history keeps an image that the user names.
+    tables: new Map(
+      [trashedTasks, stackEventSpecs].map(({ prefix }) => [prefix, new Map([['1/app', { image: 'app:1' }]])]),
+    ),
     tasks: new Map(spec ? [['t', { spec: { name: 'other', ...spec }, slots: [] }]] : []),
   };
   const removal = createImageRemoval({

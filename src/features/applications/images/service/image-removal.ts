@@ -2,6 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type Static, Type } from 'typebox';
 import type { ImageUser } from '#adapters/docker/images/image-users.ts';
 import { referencedImages } from '#core/state/image-references.ts';
+import { stackEventSpecs } from '#core/state/stack-events.ts';
 import { TRASH_PREFIXES } from '#core/state/trash.ts';
 import type { PeerDriver } from '#driver/peer-driver.ts';
 import { encodeCbor, readMessage } from '#model/cbor.ts';
@@ -60,8 +61,8 @@ export function createImageRemoval(deps: {
           currentPins(one).some(({ fingerprint }) => fingerprint === version.fingerprint),
       );
       if (spec !== undefined) return `the task ${spec.name}`;
-      // The user has named the image, so the trash does not keep it.
-      const referenced = referencedImages(state, peer.pending().values(), TRASH_PREFIXES);
+      // The user has named the image, so neither a stack's history nor the trash keeps it.
+      const referenced = referencedImages(state, peer.pending().values(), [stackEventSpecs.prefix, ...TRASH_PREFIXES]);
       if (referenced.has(normalizeImage(reference))) return 'a job, a schedule, a chain or a strategy';
       const isLeftover = (user: ImageUser): boolean =>
         user.taskId !== undefined && !state.tasks.has(taskId(user.taskId));
