@@ -134,11 +134,11 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('advice in the page',
     expect(await api('GET', '/stacks/album/files')).not.toHaveProperty('replication');
   });
 
-  it('names volumes as the file does', async () => {
+  it('names volumes as Docker does, and binds by their path', async () => {
     await go('volumes');
-    await row('project files').getByText('./my photos').waitFor();
-    for (const name of [/(^|, )db(,|$)/, /\.\/my photos,|, \.\/my photos/, /\/cache/])
-      await page.locator('[data-label=Name]').getByText(name).waitFor();
+    await expect
+      .poll(() => page.locator('[data-label=Name]').allTextContents())
+      .toEqual(expect.arrayContaining(['album_db', './my photos', '/cache']));
     expect(await page.locator('main').textContent()).not.toMatch(/[0-9a-f]{8}/);
   });
 

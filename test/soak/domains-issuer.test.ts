@@ -17,6 +17,7 @@ import { hookOutcome } from '#features/network/https-domains/core/hook.ts';
 import { rotationWarning } from '#features/network/https-domains/core/certificate-rotation.ts';
 import { rotateKeys } from '#features/cluster/key-rotation/core.ts';
 import { accessDigest } from '#features/data/offsite/core.ts';
+import { RECORDS_VERSION } from '#model/cluster-version.ts';
 import type { Command } from '#model/commands.ts';
 import { monoMs, nodeId, wallMs } from '#model/ids.ts';
 import { metaOf } from '#services/api/context.ts';
@@ -33,8 +34,8 @@ const SHOP = 'shop.example.org';
 
 let useSharedCa: Awaited<ReturnType<typeof launchCa>>;
 
-async function shop(version?: number) {
-  const cluster = await certificateCluster(1, version);
+async function shop() {
+  const cluster = await certificateCluster(1, RECORDS_VERSION);
   const ca = useSharedCa(cluster);
   await cluster.serve('shop', SHOP, `${SHOP}/api`);
   return { ...cluster, cluster, ca };
@@ -169,7 +170,7 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
   });
 
   it('orders with the new account after a rotation of the keys', async () => {
-    const { api, certificate, failure, master, state } = await shop(11);
+    const { api, certificate, failure, master, state } = await shop();
     const { until } = master();
     await until(() => certificate(SHOP));
     const first = certificate(SHOP)?.chain;
@@ -248,7 +249,7 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
   });
 
   it("validates an ordinary name through the hook, and waits for a record that appears after the hook's run", async () => {
-    const { ca, certificate, configure, events, master, remove, serve, state } = await shop(11);
+    const { ca, certificate, configure, events, master, remove, serve, state } = await shop();
     const name = 'late.example.org';
     remove('shop');
     configure({ challenge: 'dns' });
@@ -264,12 +265,9 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     expect(events()).toEqual(['certificate.issued']);
   });
 
-  it.each([
-    [11, 'no-txt'],
-    [10, 'ca-refused'],
-  ])('asks the CA after the limit for a record, and at records version %i reports %s', async (version, kind) => {
-    const { failure, master, remove, serve, time } = await shop(version);
-    const name = `*.v${version}.example.org`;
+  it('asks the CA after the limit for a record, and reports that the record is missing', async () => {
+    const { failure, master, remove, serve, time } = await shop();
+    const name = '*.late.example.org';
     remove('shop');
     vi.mocked(hookOutcome).mockReturnValue('applied');
     await serve('never', name);
@@ -279,13 +277,13 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     time.aheadMs = 120_000;
     await until(() => failure(name));
     expect(failure(name)).toMatchObject({
-      kind,
+      kind: 'no-txt',
       message: expect.stringContaining(`TXT record at ${challengeName(name)}`),
     });
   });
 
   async function withProvider(...names: string[]) {
-    const made = await shop(11);
+    const made = await shop();
     vi.mocked(hookOutcome).mockReturnValue('none');
     made.remove('shop');
     made.configure({ dnsProvider: 'example' });

@@ -25,7 +25,7 @@ test.concurrent('a volume keeps its last writes and its history through a rename
   await stack.up({ web: 'a' }, { removeOrphans: true });
   await expectFound(expect, stack, 'web', 'a=old');
   // Without web, as `up TOOL` sends it.
-  await stack.up({ tool: 'a' });
+  await stack.up({ tool: 'a' }, { others: ['web'] });
   await expectFound(expect, stack, 'tool', 'a=old web');
   await expectFound(expect, stack, 'web', 'a=old web');
   expect(await stack.backups('tool.volumes')).toContain(first);
@@ -68,7 +68,9 @@ test.concurrent('two groups merge', async ({ expect }) => {
   const rollback = stack.client.json('POST', '/v1/tasks/shop-app/rollback', { to: 1, withData: true });
   await expect(rollback).rejects.toThrow('would empty it');
   const backups = [{ set: 'shop-app.volumes.0', backup: early }];
-  await expect(stack.client.json('POST', '/v1/stacks/shop/restore', { backups })).rejects.toThrow('moved there');
+  await expect(stack.client.json('POST', '/v1/stacks/shop/restore', { backups })).rejects.toThrow(
+    'shop_b, which would be empty',
+  );
 });
 
 test('a service that was removed as an orphan returns under another name with its last writes', async ({ expect }) => {
