@@ -138,8 +138,8 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('advice in the page',
     await go('volumes');
     await expect
       .poll(() => page.locator('[data-label=Name]').allTextContents())
-      .toEqual(expect.arrayContaining(['album_db', './my photos', '/cache']));
-    expect(await page.locator('main').textContent()).not.toMatch(/[0-9a-f]{8}/);
+      .toEqual(['./my photos', 'album_db', expect.stringMatching(/^album_app-cache-/)]);
+    await row('album_app-cache-').getByText('album/app:/cache').waitFor();
   });
 
   it('passes --force-recreate and --binds-on', async () => {

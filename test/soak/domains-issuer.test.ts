@@ -17,7 +17,7 @@ import { hookOutcome } from '#features/network/https-domains/core/hook.ts';
 import { rotationWarning } from '#features/network/https-domains/core/certificate-rotation.ts';
 import { rotateKeys } from '#features/cluster/key-rotation/core.ts';
 import { accessDigest } from '#features/data/offsite/core.ts';
-import { RECORDS_VERSION } from '#model/cluster-version.ts';
+import { RECORDS_VERSION } from '#model/wire.ts';
 import type { Command } from '#model/commands.ts';
 import { monoMs, nodeId, wallMs } from '#model/ids.ts';
 import { metaOf } from '#services/api/context.ts';
