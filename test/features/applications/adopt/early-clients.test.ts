@@ -6,7 +6,9 @@ import { whyClientsMayHaveWritten } from '#features/applications/adopt/core/earl
 import { wasExposed } from '#features/applications/adopt/eject/docker-project.ts';
 import { holdersVersion } from '#features/applications/compose/core.ts';
 import { translateProject } from '#features/applications/compose/translate/stack.ts';
+import { serviceDirectory } from '#features/network/service-network/core/directory.ts';
 import type { ReplicaFact } from '#model/facts.ts';
+import { nodeId } from '#model/ids.ts';
 import { load } from '#test/features/applications/compose/project.ts';
 import { recordsApi } from '#test/fixtures/records-api.ts';
 
@@ -34,6 +36,9 @@ describe('a failed adoption', () => {
     run({ type: 'feature', name: 'operation.cancel', body: { id: 'adopt:shop' } });
     expect(adoptions.get(state, 'shop')?.phase).toBe(phase);
     expect(task('shop-web').desired).toBe(phase === 'adopted' ? 'running' : 'stopped');
+    // Its containers may still run.
+    const directory = serviceDirectory({ state, self: nodeId('n1'), facts: new Map(), members: new Map() });
+    expect(directory.find(({ id }) => id === task('shop-web').id)?.isClosed).toBe(phase === 'failed' || undefined);
   });
 
   it('goes back if the service that clients could reach has never started', async () => {

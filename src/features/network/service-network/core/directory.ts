@@ -1,5 +1,5 @@
 import type { MemberView } from '#core/membership/types.ts';
-import { withoutUnadoptedPorts } from '#core/state/adoptions.ts';
+import { adoptionPhase, withoutUnadoptedPorts } from '#core/state/adoptions.ts';
 import { isOffline, refusesClients } from '#core/state/closed-stacks.ts';
 import { mayBeRollingBack } from '#core/state/restart-leases.ts';
 import type { ClusterState } from '#core/state/types.ts';
@@ -111,7 +111,8 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     const attached = usable.filter(({ address }) => address);
     const preferred = new Set(viaServiceNetwork(attached, input));
     const targets = inRotation(usable.filter((one) => !one.address || preferred.has(one)));
-    const isClosed = refusesClients(state, spec);
+    // After a failed adoption, the containers take a while to stop, and what they write is discarded.
+    const isClosed = refusesClients(state, spec) || adoptionPhase(state, spec) === 'failed';
     const closed = closedSubnets(state, spec, input.self);
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
