@@ -95,7 +95,10 @@ function UsedBy({ volume }: { volume: Row }) {
     );
   return describeMounts(volume).map((text, i) => (
     <p key={text}>
-      <a href={href('tasks', mounts[i]?.task ?? task)}>{text}</a> {slot > 0 && <small>replica {slot}</small>}
+      <a href={href('tasks', mounts[i]?.task ?? task)}>
+        <code>{text}</code>
+      </a>{' '}
+      {slot > 0 && <small>replica {slot}</small>}
     </p>
   ));
 }
@@ -119,7 +122,7 @@ export function Volumes() {
           id={(one) => `${one.id}/${one.path}`}
           empty={query.items.length > 0 ? 'No volume matches.' : 'No volumes yet. A task that names one creates it.'}
           columns={{
-            Name: (one) => one.name,
+            Name: (one) => <code>{one.name}</code>,
             'Used by': (one) => <UsedBy volume={one} />,
             Machine: (one) => <Link to="machines" name={one.node} />,
             Size: (one) => sizeOf(one, rows),
