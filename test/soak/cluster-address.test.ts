@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { until } from '#chaos/scenario/until.ts';
 import { busyboxImage } from '#chaos/scenario/hosts/image.ts';
 import { requireTool } from '#chaos/scenario/hosts/requirements.ts';
 import { CADDY_IMAGE } from '#test/fixtures/caddy-image.ts';
@@ -213,7 +214,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', ...PROGRAMS))('one address', { tim
     const get = () =>
       net.sh(OUTSIDE, `curl -sk --noproxy "*" -m 1 --resolve ${DOMAIN}:443:${FLOATING} https://${DOMAIN}`);
     await expect.poll(get, WAIT).toMatch(/^wiki/);
-    const [victim = 0] = await holders();
+    const victim = await until('a machine has the address', WAIT.timeout, async () => (await holders())[0]);
     net.fleet.setReachable([victim], false);
     await lab.kill(victim);
     await expect.poll(get, WAIT).toMatch(/^wiki/);

@@ -82,7 +82,7 @@ describe('task-org offsite', { timeout: 180_000 }, () => {
       code: 1,
       stdout: expect.stringContaining('not every snapshot can be restored'),
     });
-    await succeeds('rm', 'disk');
+    await succeeds('rm', 'disk', '--yes');
     expect((await snapshots(path('targets/disk'))).length).toBeGreaterThan(0);
   });
 

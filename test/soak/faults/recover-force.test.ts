@@ -60,7 +60,7 @@ describe('three of five machines are lost', { timeout: 2 * LONG_MS }, () => {
       (t) => t.state === 'running' && t.slots[0]?.node === 'node2' && !t.slots[0].generation.includes('~'),
       'on node2, committed',
     );
-    await cluster.client(2).submit(sleeper('later'));
+    await cluster.client(2).submit(sleeper('later', { onPartition: 'keep' }));
     await cluster.untilRunning(2, 'later');
     const kept = [1, 2].map((node) => join(cluster.dataDir(node), 'epochs'));
     for (const dir of kept) expect(existsSync(dir) && readdirSync(dir)).toHaveLength(1);
