@@ -5,6 +5,7 @@ import { ownDataVolumes } from '#model/task-mounts.ts';
 import { isOffsiteOnly, type TaskSpec } from '#model/task-spec.ts';
 import { retained } from '../state/backup-retention.ts';
 import { activeVolume, replicatedVolumes, type VolumeRecord } from '../state/replicated-volumes.ts';
+import { eventsOf, specsOfEvent } from '../state/stack-events.ts';
 import { taskNamed } from '../state/task-named.ts';
 import { trashContents } from '../state/trash.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -54,18 +55,27 @@ export function lostWithMachine(state: ClusterState, node: NodeId): OnlyCopies[]
 export function lostWithSpecs(state: ClusterState, specs: readonly TaskSpec[], now: number): string[] {
   return specs.flatMap((after) => {
     const before = taskNamed(state, after.name)?.spec;
+    const change = { before, after, last: before ?? lastSpecOf(state, after) };
     return Array.from({ length: after.replicas }, (_, slot) => state.dataSets.get(dataSetOf(after.name, slot))).flatMap(
-      (set) => (set?.backups.length ? lossesOf(set, { before, after }, now).map((one) => `${set.id}: ${one}`) : []),
+      (set) => (set?.backups.length ? lossesOf(set, change, now).map((one) => `${set.id}: ${one}`) : []),
     );
   });
 }
 
+/** What a task was before its stack was taken down. */
+const lastSpecOf = (state: ClusterState, { stack = '', name }: TaskSpec): TaskSpec | undefined =>
+  eventsOf(state, stack)
+    .flatMap((event) => specsOfEvent(state, stack, event))
+    .findLast((spec) => spec.name === name);
+
 interface SpecChange {
   readonly before: TaskSpec | undefined;
+  /** Like `before`, but also known for a stack that is down. */
+  readonly last: TaskSpec | undefined;
   readonly after: TaskSpec;
 }
 
-function lossesOf({ id, backups }: DataSetRecord, { before, after }: SpecChange, now: number): string[] {
+function lossesOf({ id, backups }: DataSetRecord, { before, last, after }: SpecChange, now: number): string[] {
   const [was, policy] = [before?.backup, after.backup];
   const all = describeBackups(summarize(backups), now);
   if (policy === undefined) {
@@ -82,10 +92,10 @@ function lossesOf({ id, backups }: DataSetRecord, { before, after }: SpecChange,
         ];
   const losses: string[] = [];
   const kept = retained(backups, policy);
-  const expiring = (was && !isOffsiteOnly(before) ? retained(backups, was) : backups).filter(
+  const expiring = (last?.backup && !isOffsiteOnly(last) ? retained(backups, last.backup) : backups).filter(
     (one) => !kept.includes(one),
   );
-  if (expiring.length > (was ? 0 : FINAL_BACKUPS))
+  if (expiring.length > (last?.backup ? 0 : FINAL_BACKUPS))
     losses.push(
       `with this keep, the next backup deletes ${describeBackups(summarize(expiring), now)} of its ${backups.length}; leave keep higher, or save one first with task-org volume export ${id} --backup ID`,
     );

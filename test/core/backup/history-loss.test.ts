@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { lostWithMachine, lostWithSpecs } from '#core/backup/history-loss.ts';
+import { stackEventSpecs, stackEvents } from '#core/state/stack-events.ts';
 import { machineAlerts } from '#features/monitoring/alerts/conditions.ts';
 import { nodeId, wallMs } from '#model/ids.ts';
 import type { BackupPolicy, TaskSpec } from '#model/task-spec.ts';
@@ -81,5 +82,16 @@ describe('with a change of the task', () => {
     run(remove('db'));
     expect(losses({ backup: { ...policy, keep: 4 } })).toEqual([]);
     expect(losses({ backup: { ...policy, keep: 1 } })).toEqual([expect.stringContaining('deletes 4 backups')]);
+  });
+
+  it('a stack that was down is warned of a lower keep, but not of the backups that were added meanwhile', () => {
+    const { before, losses, run, state } = history(FIVE, { stack: 'shop' });
+    run(remove('db'));
+    const backup = { ...policy, keep: 2 };
+    const event = { index: 1, at: NOW, kind: 'deployment', specs: ['digest'], data: [] };
+    state.tables.set(stackEvents.prefix, new Map([['shop', [event]]]));
+    state.tables.set(stackEventSpecs.prefix, new Map([['shop:digest', { ...before, backup }]]));
+    expect(losses({ backup })).toEqual([]);
+    expect(losses({ backup: { ...policy, keep: 1 } })).toEqual([expect.stringContaining('deletes 1 backup')]);
   });
 });
