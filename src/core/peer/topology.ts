@@ -48,7 +48,7 @@ export function createTopology(
   const vouched = new Map(others(introduced.slice(0, MAX_VOUCHED)));
   let peers = new Map(others(seeds));
   // Its stored records may not name this peer yet, and then nothing refreshes this list.
-  for (const [id, peer] of vouched) peers.getOrInsert(id, peer);
+  for (const [id, peer] of vouched) if (!peers.has(id)) peers.set(id, peer);
   let ids: NodeId[] = [self, ...peers.keys()];
   let listed = false;
 
