@@ -15,6 +15,8 @@ PACKAGES=(
   default-jdk-headless nodejs
   # A registry's login, a LAN's DHCP and DNS, a pool of disks, and the verification of volumes
   apache2-utils dnsmasq-base mergerfs fio
+  # The tools that owners use on live folders
+  rsync restic samba smbclient
 )
 
 download apt-get install -y -qq --no-install-recommends "${PACKAGES[@]}" >/dev/null
