@@ -13,7 +13,6 @@ import { lacks } from '#test/fixtures/prerequisites.ts';
 
 const HOSTS = [1, 2, 3];
 const IDLE = ['sh', '-c', 'trap "exit 0" TERM; sleep 9999 & wait'];
-const on = (constraint: string) => ({ placement: { constraints: [`node.hostname ${constraint}`] } });
 const project = (isCluster: boolean) => ({
   services: {
     db: {
@@ -23,10 +22,14 @@ const project = (isCluster: boolean) => ({
       user: '7:8',
       volumes: ['data:/data', 'fixed:/fixed:ro'],
       healthcheck: { test: ['CMD', 'true'], interval: '500ms', timeout: '2s', retries: 2 },
-      ...(isCluster && { ports: ['8080:80'], deploy: on('== node2'), 'x-task-org': { backup: '1s' } }),
+      ...(isCluster && { ports: ['8080:80'], 'x-task-org': { backup: '1s' } }),
     },
     ...(isCluster && {
-      web: { build: '.', command: IDLE, deploy: { replicas: 2, ...on('!= node2') } },
+      web: {
+        build: '.',
+        command: IDLE,
+        deploy: { replicas: 2, placement: { constraints: ['node.hostname != node2'] } },
+      },
     }),
   },
   volumes: { data: {}, fixed: {} },
@@ -72,7 +75,7 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     return await lab.run(host, ['sh', '-ec', `${start}; cd ~/${dir}; ${script}`], options);
   }
   const inDb = (script: string): Promise<string> =>
-    lab.run(2, ['sh', '-c', 'docker exec -u 0 $(docker ps -qf name=ours-db) sh -c "$0"', script]);
+    lab.run(2, ['sh', '-c', 'docker exec -u 0 $(docker ps -qf name=database) sh -c "$0"', script]);
 
   beforeAll(async () => {
     await lab.up();
@@ -87,6 +90,8 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     await cluster.form();
     expect(await sh('c build -q --build-arg WORD=given 2>&1')).not.toMatch(/Step|building/);
     await sh('c up --wait');
+    // Not by a constraint, since a task that is pinned to its machine is never fenced.
+    if (!(await sh('c ps db')).includes('node2')) await sh('t migrate ours-db --to node2; c up --wait');
   }, 240_000);
   afterAll(async () => {
     cluster.close();
@@ -98,7 +103,7 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     await sh('c exec -d database sleep 4321');
     expect(await sh('c top')).toMatch(/^SERVICE +# +UID +PID.*CMD\n.*^db +1 .*sleep 4321\n.*^web +2 /ms);
     expect(await sh('c exec -d db no-such-program 2>&1 || echo failed')).toMatch(/no-such-program.*failed/s);
-    const id = await lab.run(2, ['sh', '-c', 'docker inspect -f {{.Image}} $(docker ps -qf name=ours-db)']);
+    const id = await lab.run(2, ['sh', '-c', 'docker inspect -f {{.Image}} $(docker ps -qf name=database)']);
     expect(`sha256:${await sh('c images -q db')}`).toBe(id);
     expect(await sh('c images')).toMatch(/ours-web-2 +ours-web +latest +linux\/\w+ +\w{12} +[\d.]+[kM]B/);
     expect(await sh('c stats --no-stream')).toMatch(/ours-db-1 +[\d.]+% .* node2\n/);
@@ -135,7 +140,7 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
   });
 
   it('keeps a replica healthy for a slow reader, and writes nothing of an interrupted upload', async () => {
-    const id = () => lab.run(2, ['docker', 'ps', '-qf', 'name=ours-db']);
+    const id = () => lab.run(2, ['docker', 'ps', '-qf', 'name=database']);
     const before = await id();
     await sh('c cp db:/data/big - | (sleep 8; cat >/dev/null)');
     await sh(`mkdir -p cut; cp back cut/big; echo x >>cut/big
@@ -157,7 +162,7 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     // The master has replaced the replica meanwhile, so it is killed without being thawed.
     expect(await waiting).toMatch(/failed\n$/);
     await expect.poll(() => sh('c exec db ls /data'), { timeout: 90_000, interval: 500 }).toContain('big');
-    expect(await inDb('ls /data')).not.toContain('fenced');
+    expect(await sh('c exec db ls /data')).not.toContain('fenced');
   });
 
   it('removes images from every machine, except those in use', async () => {
