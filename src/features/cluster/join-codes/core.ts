@@ -23,6 +23,7 @@ const BOOKKEEPING = new Set([
   'version',
   'network-config',
   'network-machine',
+  'site-machine',
   'code-executor',
   'api-token',
   'audit',
