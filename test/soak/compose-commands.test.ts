@@ -177,7 +177,9 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     expect(await sh('c down --rmi all 2>&1')).toContain('the task other uses it');
     await sh(`t rm other; docker create --name mine ${BUSYBOX_IMAGE} true`);
     expect(await sh('c down --rmi all 2>&1')).toContain('not removed from node1: the container mine uses it');
-    await sh('docker rm mine; c down --rmi all');
-    expect(await images()).not.toContain('busybox');
+    // The failover has left a branch container.
+    await lab.run(2, ['docker', 'container', 'prune', '-f']);
+    const output = await sh('docker rm mine; c down --rmi all 2>&1');
+    expect(await images(), output).not.toContain('busybox');
   });
 });
