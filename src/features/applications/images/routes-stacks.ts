@@ -1,4 +1,6 @@
 import { type Static, Type } from 'typebox';
+import { stackEventSpecs } from '#core/state/stack-events.ts';
+import type { ClusterState } from '#core/state/types.ts';
 import { toTaskOrgError } from '#model/errors.ts';
 import { currentPins, isPinnedReference, pinFor, pinnedReference } from '#model/image-pin.ts';
 import { normalizeImage } from '#model/image-reference.ts';
@@ -33,6 +35,12 @@ const RemovalView = Type.Object({ ...Removal.properties, node: Type.String() });
 export type RemovalView = Static<typeof RemovalView>;
 
 const pinnedTags = (spec: TaskSpec): string[] => currentPins(spec).map((pin) => pinnedReference(spec.image, pin));
+
+/** The pinned tags that other stacks need to go back to a point of their history, and that no registry can supply. */
+const irreplaceableTagsOfOthers = (state: ClusterState, stack: string): string[] =>
+  [...stackEventSpecs.all(state).values()]
+    .filter((spec) => spec.stack !== stack && currentPins(spec).some((pin) => pin.repoDigest === undefined))
+    .flatMap(pinnedTags);
 
 export function replicaImageRoute(app: Routes, api: ApiContext, { list }: ImageOperations): void {
   const { peer } = api.driver;
@@ -82,9 +90,16 @@ export function removalRoute(app: Routes, api: ApiContext, { list }: ImageOperat
       'operator',
       'Remove images from every machine, unless a task, a revision or a container uses them',
       listOf(RemovalView),
-      { body: fields({ images: References }) },
+      {
+        body: fields({
+          images: References,
+          stack: Type.Optional(
+            Type.String({ description: 'whose images these are; the history of others keeps its own' }),
+          ),
+        }),
+      },
     ),
-    async ({ body: { images } }, reply) => {
+    async ({ body: { images, stack } }, reply) => {
       const signal = whileWaited(reply);
       const tags = new Set(images.map(normalizeImage));
       // A pinned tag would keep the image on disk, and is its only name on some machines.
@@ -92,7 +107,8 @@ export function removalRoute(app: Routes, api: ApiContext, { list }: ImageOperat
         .flat()
         .filter(({ references }) => references.some((one) => tags.has(one)))
         .flatMap(({ references }) => references.filter(isPinnedReference));
-      const references = [...new Set([...images, ...pinned])];
+      const kept = stack === undefined ? [] : irreplaceableTagsOfOthers(peer.state(), stack);
+      const references = [...new Set([...images, ...pinned]).difference(new Set(kept))];
       const nodes = [...peer.state().peers.keys()].filter(
         (id) => peer.facts().get(id)?.runtimes.includes('docker') ?? true,
       );

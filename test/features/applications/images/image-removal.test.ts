@@ -1,8 +1,10 @@
-import { expect, it } from 'vitest';
+import { EventEmitter } from 'node:events';
+import { expect, it, vi } from 'vitest';
 import type { ImageUser } from '#adapters/docker/images/image-users.ts';
 import { createState } from '#core/state/snapshot.ts';
 import { stackEventSpecs } from '#core/state/stack-events.ts';
 import { trashedTasks } from '#core/state/trash.ts';
+import { removalRoute } from '#features/applications/images/routes-stacks.ts';
 import { createImageRemoval } from '#features/applications/images/service/image-removal.ts';
 import { nodeId } from '#model/ids.ts';
 
@@ -59,4 +61,29 @@ it("removes an image once a removed task's container is gone", async () => {
 
 it('removes nothing on records that may be out of date', async () => {
   await expect(remove({ isCurrent: false })).rejects.toMatchObject({ code: 'no_quorum' });
+});
+
+it.each([
+  { stack: 'shop', repoDigest: undefined, isKept: true },
+  { stack: 'shop', repoDigest: 'app@sha256:1', isKept: false },
+  { stack: 'blog', repoDigest: undefined, isKept: false },
+  { stack: undefined, repoDigest: undefined, isKept: false },
+])("keeps what only another stack's history has: %o", async ({ stack, repoDigest, isKept }) => {
+  const pinned = 'task-org.invalid/app:f';
+  const earlier = { stack: 'blog', image: 'app:1', imagePins: [{ fingerprint: 'f', repoDigest }] };
+  const state = {
+    ...createState(),
+    peers: new Map([[SELF, {}]]),
+    tables: new Map([[stackEventSpecs.prefix, new Map([['blog:1', earlier]])]]),
+  };
+  const app = { post: vi.fn() };
+  const asked = Promise.withResolvers();
+  removalRoute(
+    app,
+    { driver: { peer: { state: () => state, facts: () => new Map() } } },
+    { list: async () => new Map([[SELF, [{ references: ['app:1', pinned] }]]]) },
+    { remove: (_node, references) => new Promise(() => asked.resolve(references)) },
+  );
+  void app.post.mock.lastCall.at(-1)({ body: { images: ['app:1'], stack } }, { raw: new EventEmitter() });
+  expect(await asked.promise).toEqual(isKept ? ['app:1'] : ['app:1', pinned]);
 });

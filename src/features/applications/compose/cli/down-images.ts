@@ -10,8 +10,11 @@ import { fetchAllServices, unlessInvalid } from './project.ts';
 
 const REFERENCES_PER_REQUEST = 256;
 
-/** The references that `down --rmi` removes, each with the image that it belongs to. */
-type ImagesToRemove = ReadonlyMap<string, string>;
+interface ImagesToRemove {
+  readonly stack: string;
+  /** The references that `down --rmi` removes, each with the image that it belongs to. */
+  readonly references: ReadonlyMap<string, string>;
+}
 
 /**
  * Call before the services are removed. `local`: only images that were built under their default name. `named` empty: of all
@@ -39,15 +42,15 @@ export async function findImagesToRemove(
     if (mode === 'local' && image !== `${stack}-${service}`.toLowerCase()) continue;
     for (const reference of [normalizeImage(image), ...pinned]) references.set(reference, normalizeImage(image));
   }
-  return references;
+  return { stack, references };
 }
 
 /** An image that is in use is only a warning, as in Docker. */
-export async function removeImages(client: ApiClient, references: ImagesToRemove): Promise<void> {
+export async function removeImages(client: ApiClient, { stack, references }: ImagesToRemove): Promise<void> {
   const items: RemovalView[] = [];
   for (const left = [...references.keys()]; left.length > 0;) {
     const images = left.splice(0, REFERENCES_PER_REQUEST);
-    items.push(...(await client.json<Listing<RemovalView>>('POST', '/v1/images/remove', { images })).items);
+    items.push(...(await client.json<Listing<RemovalView>>('POST', '/v1/images/remove', { images, stack })).items);
   }
   const results = items
     .map((one) => ({ ...one, image: references.get(one.image) ?? one.image }))
