@@ -173,9 +173,13 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
 
     it('of files cannot be tried if the present version needs an outside server', async () => {
       const test = `timeout 2 wget -Yoff -qO- http://${home.address}/v2/`;
+      // A saved file is delivered without an update, so the command chooses the version.
       const site = (text: string) => ({
-        'site/compose.yaml': siteProject(home.address, 8101, { healthcheck: { test, interval: '1s', retries: 3 } }),
-        'site/www/text': text,
+        'site/compose.yaml': siteProject(home.address, 8101, {
+          command: ['httpd', '-f', '-p', '80', '-h', `/www/${text}`],
+          healthcheck: { test, interval: '1s', retries: 3 },
+        }),
+        [`site/www/${text}/text`]: text,
       });
       writeFiles(home.server.work, site('first'));
       await home.must('up --wait', 'site');

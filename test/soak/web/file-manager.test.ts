@@ -42,6 +42,8 @@ const client = new TaskOrgClient({ dataDir: cluster.dataDir(1) });
 const errors: string[] = [];
 /** Tells a slow browser from a slow peer after a failure. */
 const traffic: string[] = [];
+/** The addresses of those that have arrived. */
+const pictures = new Set<string>();
 let browser: Browser;
 let page: Page;
 let port: number;
@@ -63,9 +65,15 @@ const topOf = async (name: string) => (await link(name).and(page.locator('li a')
 const untilOnScreen = (name: string) =>
   expect.poll(() => topOf(name), WAIT).toSatisfy((top: number) => top >= 0 && top < (page.viewportSize()?.height ?? 0));
 
+/** Waits while pictures keep arriving: beside busy peers, which have priority, the browser can need seconds for each. */
 async function tiles(): Promise<[string, number][]> {
-  let found: [string, number][] = [];
-  await expect.poll(async () => (found = await page.evaluate(READ_TILES)), WAIT).toBeTruthy();
+  let found: [string, number][] | false = false;
+  while (!found) {
+    const before = pictures.size;
+    await expect
+      .poll(async () => (found = await page.evaluate(READ_TILES)) || pictures.size > before, WAIT)
+      .toBeTruthy();
+  }
   return found;
 }
 
@@ -128,6 +136,7 @@ describe.skipIf(lacks('soak', 'program:chromium'))('the file manager', { timeout
     const note = (what: string, url: string) => traffic.push(`${new Date().toISOString()} ${what} ${url}`);
     page.on('request', (one) => note('sent', one.url()));
     page.on('response', (one) => note(String(one.status()), one.url()));
+    page.on('response', (one) => one.ok() && one.url().includes('/picture?') && pictures.add(one.url()));
     await page.goto((await cluster.cli(2, ['ui', '--print'])).stdout.trim());
     await see('album');
   });
