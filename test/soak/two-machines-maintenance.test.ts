@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { artifactName } from '#features/cluster/local-install/model.ts';
-import { useInstalledCluster, WAIT } from '#test/fixtures/installed-cluster.ts';
+import { useInstalledCluster, useReleases, WAIT } from '#test/fixtures/installed-cluster.ts';
 import { PREPARE_BOOT, powerOrders } from '#test/fixtures/power-orders.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
@@ -15,6 +15,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
   { timeout: 400_000 },
   () => {
     const cluster = useInstalledCluster('totwom', '10.196.1.0/24', { docker: false, deb: false });
+    const dirOf = useReleases(cluster, [['1.0.0'], ['1.0.1']]);
     const { lab } = cluster;
     const { orders, powerOn, obey } = powerOrders(cluster);
     let nas: string;
@@ -31,7 +32,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
 
     it('installs', async () => {
       nas = mkdtempSync(join(tmpdir(), 'taskorg-nas-'));
-      const tarball = join(await cluster.release('1.0.0'), artifactName('1.0.0', process.arch, 'tar'));
+      const tarball = join(dirOf('1.0.0'), artifactName('1.0.0', process.arch, 'tar'));
       for (const host of PAIR) await lab.run(host, ['sh', '-c', PREPARE_BOOT]);
       await cluster.install([tarball, tarball]);
       await cluster.taskOrg(1, 'allow', '--all', nas);
@@ -44,7 +45,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
     afterAll(() => rmSync(nas, { recursive: true, force: true }));
 
     it('upgrades both without a failed write', async () => {
-      await cluster.taskOrg(1, 'cluster', 'upgrade', await cluster.release('1.0.1'));
+      await cluster.taskOrg(1, 'cluster', 'upgrade', dirOf('1.0.1'));
       expect(await cluster.versions(PAIR)).toEqual(['1.0.1', '1.0.1']);
       await cluster.expectNoFailedWrite();
       await expectEveryWrite();

@@ -9,6 +9,7 @@ import { GIT_NEEDS, writeFiles } from '#test/fixtures/git-server.ts';
 import { postgresProgram } from '#test/fixtures/postgres-image.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { REGISTRY_NEEDS } from '#test/fixtures/registry.ts';
+import { scheduleSoon } from '#test/fixtures/schedule-soon.ts';
 import { shopProject, shopVersions } from '#test/fixtures/shop-versions.ts';
 
 // Updates of a shop with PostgreSQL that are tried on a test stack first, or that wait for a minimum age. A client outside the cluster
@@ -94,10 +95,11 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
     /** Sets an hourly schedule that first fires in a few seconds, and waits for the end of that update. */
     async function runSchedule(flags: string) {
       const before = (await latest())?.id;
-      const at = new Date(Date.now() + 8000);
-      const cron = `${at.getUTCSeconds()} ${at.getUTCMinutes()} * * * *`;
-      expect(await run(`compose update --monitor 2s ${flags} --schedule`, SHOP, cron)).toMatchObject({ code: 0 });
-      await expect.poll(async () => (await latest())?.id, WAIT).not.toBe(before);
+      const hasFired = async () => (await latest())?.id !== before;
+      await scheduleSoon(async (cron) => {
+        expect(await run(`compose update --monitor 2s ${flags} --schedule`, SHOP, cron)).toMatchObject({ code: 0 });
+      }, hasFired);
+      await expect.poll(hasFired, WAIT).toBe(true);
       await expect.poll(async () => (await latest())?.state, WAIT).toMatch(/completed|unchanged|skipped|back|paused/);
       return await latest();
     }

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { artifactName } from '#features/cluster/local-install/model.ts';
-import { DEFECTS, HOSTS, useInstalledCluster, WAIT } from '#test/fixtures/installed-cluster.ts';
+import { DEFECTS, HOSTS, useInstalledCluster, useReleases, WAIT } from '#test/fixtures/installed-cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // `cluster upgrade RELEASE` is interrupted on one machine, which has the .deb. Nothing is repaired there by hand.
@@ -18,6 +18,15 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
   { timeout: 600_000 },
   () => {
     const cluster = useInstalledCluster('toreli', '10.173.0.0/24', { docker: false, deb: true });
+    const dirOf = useReleases(cluster, [
+      ['1.0.0'],
+      ['1.0.1'],
+      ['1.1.0'],
+      ['1.1.1', DEFECTS.hang],
+      ['1.2.0'],
+      ['1.3.0'],
+      ['1.4.0'],
+    ]);
     const { lab } = cluster;
 
     const upgrade = (release: string, ...flags: string[]) => cluster.exec(1, ['cluster', 'upgrade', release, ...flags]);
@@ -46,7 +55,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
     }
 
     it('installs', async () => {
-      const dir = await cluster.release('1.0.0');
+      const dir = dirOf('1.0.0');
       await cluster.install(
         HOSTS.map((host) => join(dir, artifactName('1.0.0', process.arch, host === VICTIM ? 'deb' : 'tar'))),
       );
@@ -55,7 +64,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
 
     it('names a disk that is too full, and writes nothing to it', async () => {
       await onVictim('mkdir -p /opt/task-org; mount -t tmpfs -o size=150m full /opt/task-org');
-      const { code, stderr } = await upgrade(await cluster.release('1.0.1'));
+      const { code, stderr } = await upgrade(dirOf('1.0.1'));
       expect(stderr).toMatch(
         /node2 lacks \d+ MiB of space on the disk of \/opt\/task-org\/releases: the upgrade needs/,
       );
@@ -63,7 +72,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
     });
 
     it('goes on after its agent was killed while it tested the release', async () => {
-      const done = upgrade(await cluster.release('1.1.0'));
+      const done = upgrade(dirOf('1.1.0'));
       await onVictim(`${until(`[ -e ${RUN}/upgrade-test.pid ]`)}; ${killNamed('agent.pid')}`);
       expect((await done).stdout).toMatch(/node2 +upgraded/);
       await expectPackage('1.1.0');
@@ -71,7 +80,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
     });
 
     it('rolls back a peer that hangs, although the upgrader was killed', async () => {
-      const done = upgrade(await cluster.release('1.1.1', DEFECTS.hang), '--timeout', '20s');
+      const done = upgrade(dirOf('1.1.1'), '--timeout', '20s');
       const isOnTrial = "pgrep -f '[/]1.1.1-.*--data-dir /var/lib/task-org' >/dev/null";
       await onVictim(`${until(isOnTrial)}; ${killNamed('upgrader.pid')}`);
       expect((await done).stdout).toMatch(/node2 +failed .*it runs 1\.1\.0/);
@@ -79,7 +88,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
     });
 
     it('installs the package at the next attempt after dpkg was killed', async () => {
-      const [held, release] = [holdDpkg(), await cluster.release('1.2.0')];
+      const [held, release] = [holdDpkg(), dirOf('1.2.0')];
       const done = upgrade(release);
       await held;
       await onVictim(`kill -9 $(pgrep -x dpkg) $(pgrep -xf 'sleep 600')`);
@@ -89,7 +98,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
     });
 
     it('starts and finishes after a power cut while dpkg replaces the files', async () => {
-      const [held, release] = [holdDpkg(), await cluster.release('1.3.0')];
+      const [held, release] = [holdDpkg(), dirOf('1.3.0')];
       const done = upgrade(release);
       await held;
       await lab.kill(VICTIM);
@@ -124,7 +133,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:dpkg-deb', 'program:arp
         if ((await listed())[name].node !== 'node2') await cluster.taskOrg(1, 'migrate', name, '--to', 'node2');
       }
       await expect.poll(() => cluster.taskOrg(1, 'ps'), WAIT).toMatch(/\bdb\b.*in sync/);
-      const release = await cluster.release('1.4.0');
+      const release = dirOf('1.4.0');
       const first = upgrade(release, '--timeout', '20s');
       await expect.poll(() => cluster.versions([VICTIM]).catch(String), WAIT).toEqual(['1.3.0, but 1.4.0 runs']);
       await lab.kill(VICTIM);

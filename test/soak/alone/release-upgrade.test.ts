@@ -1,17 +1,16 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { artifactName } from '#features/cluster/local-install/model.ts';
 import { EXAMPLE_NEEDS } from '#test/fixtures/example-app.ts';
 import { loadExampleImages } from '#test/fixtures/example-images.ts';
-import { DEFECTS, HOSTS, useInstalledCluster, WAIT } from '#test/fixtures/installed-cluster.ts';
+import { DEFECTS, HOSTS, useInstalledCluster, useReleases, WAIT } from '#test/fixtures/installed-cluster.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 
 // `cluster upgrade RELEASE` under the Compose example. Host 1 has the tarball, the others the .deb. The tests build on each other.
 
 const EXAMPLE = resolve(import.meta.dirname, '../../../examples/uploads');
 const DEB_HOSTS = [2, 3];
-/** Each version, with its defect and the program that has it. */
 const RELEASES: [string, string?, string?][] = [
   ['1.0.0'],
   ['1.0.1'],
@@ -31,13 +30,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     const cluster = useInstalledCluster('torels', '10.172.0.0/24', { docker: true, deb: true });
     const { lab } = cluster;
     let containers: string[];
-    const dirs = new Map<string, string>();
-    const dirOf = (version: string): string => dirs.get(version) ?? expect.unreachable(`${version} was not built`);
-
-    // Beside the writing client, a build takes several times as long.
-    beforeAll(async () => {
-      for (const release of RELEASES) dirs.set(release[0], await cluster.release(...release));
-    }, 900_000);
+    const dirOf = useReleases(cluster, RELEASES);
 
     const upgrade = (release: string, ...flags: string[]) => cluster.exec(1, ['cluster', 'upgrade', release, ...flags]);
     const states = async (host = 1): Promise<string[]> => {

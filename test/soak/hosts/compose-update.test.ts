@@ -15,6 +15,7 @@ import { createHostLab } from '#test/fixtures/host-lab.ts';
 import { postgresProgram } from '#test/fixtures/postgres-image.ts';
 import { lacks } from '#test/fixtures/prerequisites.ts';
 import { REGISTRY_NEEDS, Registry } from '#test/fixtures/registry.ts';
+import { scheduleSoon } from '#test/fixtures/schedule-soon.ts';
 import { shopProject, shopVersions, visitorProject } from '#test/fixtures/shop-versions.ts';
 
 // A registry gets new versions of an application with a database, and a schedule deploys them. A fourth host has the registry,
@@ -67,13 +68,13 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       return `v${pushed}`;
     }
 
-    /** Once an hour, first in a few seconds. */
     async function schedule(): Promise<void> {
       const before = (await latest())?.id;
-      const at = new Date(Date.now() + 5000);
-      const cron = `${at.getUTCSeconds()} ${at.getUTCMinutes()} * * * *`;
-      expect(await update('--schedule', cron, '--monitor', '3s')).toMatchObject({ code: 0 });
-      await expect.poll(async () => (await latest())?.id, WAIT).not.toBe(before);
+      const hasFired = async () => (await latest())?.id !== before;
+      await scheduleSoon(async (cron) => {
+        expect(await update('--schedule', cron, '--monitor', '3s')).toMatchObject({ code: 0 });
+      }, hasFired);
+      await expect.poll(hasFired, WAIT).toBe(true);
     }
 
     async function expectEveryRow(column = 'name'): Promise<void> {
