@@ -185,6 +185,9 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
         revision: 3,
         steps: [{ action: 'unchanged' }, { action: 'unchanged' }],
       });
+      // Files that lack this edit would make `up` ask.
+      const file = join(lab.paths(1).home, 'shop/compose.yaml');
+      writeFileSync(file, readFileSync(file, 'utf8').replace('# second', '# first'));
     });
 
     it.skipIf(lacks('soak'))('rolls back a version that crashes', () => runUnattended('crashing'));
