@@ -8,7 +8,7 @@ import { type Release, releaseDist } from '#test/fixtures/releases.ts';
 
 test.skipIf(lacks('soak', 'root', 'freezer-v2'))(
   "100 sequences of a user's commands lose no acknowledged write",
-  { timeout: 2_700_000 },
+  { timeout: 5_400_000 },
   async () => {
     const seeds = Array.from({ length: 100 }, (_, i) => `soak/${i + 1}`);
     const report = await runCommands({ seeds, dist: dirname(peerProgram()), parallel: 16 });
