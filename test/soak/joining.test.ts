@@ -58,7 +58,7 @@ async function locate(from: number): Promise<number> {
 }
 
 /** Both runtimes have the volume at ./data. */
-async function storeNote(runtime: 'docker' | 'process'): Promise<void> {
+async function storeNote(runtime: 'docker' | 'process', more: object = {}): Promise<void> {
   if (runtime === 'docker') for (const host of HOSTS) await lab.loadImage(host, busyboxImage());
   const how = runtime === 'docker' ? { image: BUSYBOX_IMAGE } : { runtime };
   await api(1).json('POST', '/v1/tasks', {
@@ -67,6 +67,7 @@ async function storeNote(runtime: 'docker' | 'process'): Promise<void> {
     command: ['sleep', '9999'],
     volumes: ['data:/data'],
     stopSignal: 'SIGKILL',
+    ...more,
   });
   await eventually(() => locate(1)).toBeGreaterThan(0);
   await sh(
@@ -175,7 +176,8 @@ describe.skipIf(lacks('soak', 'lab', 'program:sshd'))('joining', { timeout: 480_
     await start(3, 'right');
     await formed();
     expect.soft(await sh(1, `${user} task-org doctor`)).toContain('killing their process group');
-    await storeNote('process');
+    // Without root nothing is replicated, so the task would wait for its machine.
+    await storeNote('process', { replication: 'none' });
 
     const master = Number((await cluster(1)).masterName?.at(-1));
     await sh(master, `${user} task-org node leave --yes`);

@@ -50,9 +50,11 @@ export function sshMachine(
   };
   const cli = (...args: string[]): string =>
     `cli "$release" ${[...(host.dataDir === undefined ? [] : ['--data-dir', host.dataDir]), ...args].map(quoteWord).join(' ')}`;
-  /** All lines, which `run` would cut down to the last. */
+  /** All lines, which `run` would cut down to the last. A status that reports a problem exits with 1, and is still an answer. */
   const outputOf = async (script: string): Promise<string> => {
-    const line = await run(`out=$(${script}) || exit; echo; echo "$out" | base64 | tr -d '\\n'`);
+    const line = await run(`code=0; out=$(${script}) || code=$?
+case $code:$out in 0:* | 1:?*) ;; *) exit $code ;; esac
+echo; echo "$out" | base64 | tr -d '\\n'`);
     return Buffer.from(line, 'base64').toString();
   };
   /** What `ship` found. Undefined on a host without the Debian package. */
@@ -67,7 +69,7 @@ export function sshMachine(
       say(`${label}: copying ${release.id}`);
       await run(debian ? SAVE_DEB : unpackScript(shipment), shipment.bytes);
     },
-    status: async () => JSON.parse(await run(cli('service', 'status', '--format', 'json'))) as ServiceStatus,
+    status: async () => JSON.parse(await outputOf(cli('service', 'status', '--format', 'json'))) as ServiceStatus,
     query: (...args) => outputOf(cli(...args)),
     savedFirewall: () => outputOf(`${WITH_SBIN}; iptables-save 2>/dev/null || true`),
     missingPackages: async () => parseMissing(await run(`${WITH_SBIN}\n${findMissingScript()}`)),
