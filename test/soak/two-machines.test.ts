@@ -142,7 +142,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'file:/usr/sbin/sshd'))('two mac
 
   it('use the tie-breaker again after a third machine has come and gone', async () => {
     expect(await set(...sftp)).toContain('ready');
-    expect(await site.cli(1, 'node', 'rm', '--force', 'node2')).toContain('has one of the two votes');
+    expect(await site.cli(1, 'node', 'rm', '--force', '--yes', 'node2')).toContain('has one of the two votes');
     await site.fleet.join(3);
     await site.fleet.untilAlive(3);
     await site.untilState(1, 'unused');
