@@ -111,6 +111,8 @@ describe.skipIf(lacks('soak', 'program:rclone', 'file:/usr/sbin/sshd'))(
       );
       await offsite.update('vault', { bwlimit: 'off' });
       expect((await offsite.result('vault', first.id as number, 120_000)).error).toBeUndefined();
+      // Beside the original, the restore would be a rehearsal.
+      await clusters.pop()?.dispose();
       expect((await restoredRows(await start(1), disk)).equals(rows)).toBe(true);
     });
 

@@ -2,11 +2,13 @@ import { randomBytes } from 'node:crypto';
 import { decode, encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
 import type { ApiClient } from '#client/api-client.ts';
+import { ownGrants } from '#core/state/host-grants.ts';
 import { openRepository, parseRecoveryKey } from '#features/data/export/client.ts';
-import type { Snapshot } from '#features/data/offsite/model.ts';
+import { formerTargets, type Snapshot } from '#features/data/offsite/model.ts';
 import { type Call, NEVER, type RunJob } from '#features/data/offsite/runner/protocol.ts';
 import { runSteps } from '#features/data/offsite/runner/steps.ts';
 import { DEFAULT_SETTINGS, readSettings } from '#features/data/offsite/service/settings.ts';
+import { webhooks } from '#features/monitoring/alerts/core.ts';
 import { TaskOrgError } from '#model/errors.ts';
 import { nodeId } from '#model/ids.ts';
 import { memoryStore } from '#test/fixtures/memory-store.ts';
@@ -19,6 +21,7 @@ async function target() {
   const store = memoryStore();
   const limit = { snapshots: Infinity };
   const goodAt: number[] = [];
+  const records: { key: string; value: object }[] = [];
   const manifests = (): string[] => [...store.objects.keys()].filter((name) => /^manifests\/.*-\w{32}$/.test(name));
   const write: typeof store.write = async (name, parts, signal) => {
     if (/^manifests\/.*-\w{32}$/.test(name) && manifests().length >= limit.snapshots)
@@ -34,14 +37,14 @@ async function target() {
 
   function run(kind: RunJob['kind'], fields: Partial<RunJob> = {}, call = record) {
     const { clusterId = 'ours' } = fields;
-    const view = { clusterId, goodAt, at: Date.now(), dataKeys: [dataKey.toString('base64url')] };
+    const view = { clusterId, goodAt, records, at: Date.now(), dataKeys: [dataKey.toString('base64url')] };
     const client = { get: async () => ({ ...view, settings: [], tasks: [], removed: [] }) } as unknown as ApiClient;
     const job = { kind, clusterId, recoveryKey: RECOVERY_KEY, settings: keeping(9), mayDelete: true };
     const full = { ...job, newestAt: recorded.at(-1)?.at, ...fields } as RunJob;
     return runSteps({ job: full, client, repository, agent: { call, advance: () => {} } });
   }
   for (let i = 0; i < 3; i++) await run('backup');
-  return { store, limit, goodAt, manifests, recorded, run };
+  return { store, limit, goodAt, records, manifests, recorded, run };
 }
 
 it('notices that the snapshots were deleted, in a check and in a backup', async () => {
@@ -101,7 +104,8 @@ it('recovers from a full target once fewer snapshots are to be kept', async () =
 });
 
 it("writes no empty snapshot over another cluster's, and does not prune those", async () => {
-  const { manifests, run } = await target();
+  const { records, manifests, run } = await target();
+  for (const { prefix } of [formerTargets, webhooks, ownGrants]) records.push({ key: `${prefix}/new`, value: {} });
   const fields = { clusterId: 'next', newestAt: undefined, settings: keeping(1) };
   await expect(run('backup', fields)).rejects.toThrow('this cluster is empty');
   await run('prune', fields);

@@ -45,13 +45,16 @@ function recordOf({ at, dataAt, tasks, sizeBytes, copiedBytes, gaps, problems }:
   };
 }
 
+/** Keys of the exported records that an owner creates while setting up a cluster, before its restore. The target itself is one. */
+const SET_UP = /^(offsite-former|webhook|own-grant)\//;
+
 /** An empty cluster has nothing to save, and its snapshot would be newer than the one that its owner wants to restore. */
 async function refuseIfEmpty(work: Work, newest: Listed | undefined): Promise<void> {
   const { job, repository } = work;
   if (!newest || clusterOf(newest, await repository.header(), parseRecoveryKey(job.recoveryKey)) === job.clusterId)
     return;
   const { tasks, records = [] } = await work.client.get<ExportView>('/v1/export');
-  if (tasks.length + records.length === 0)
+  if (tasks.length === 0 && records.every(({ key }) => SET_UP.test(key)))
     throw new TaskOrgError('refused', "this cluster is empty, and the newest snapshot is another cluster's", {
       hint: 'restore it first: task-org cluster restore --from TARGET',
     });
