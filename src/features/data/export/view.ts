@@ -37,6 +37,7 @@ import { isThere } from '#services/api/task-data.ts';
 import { findTask } from '#services/api/views.ts';
 import { schedules, uploads } from '#features/compute/jobs/core.ts';
 import { storedShippedSeeds, withEdits } from '#features/data/project-volumes/core.ts';
+import { settingsOf } from '#features/network/https-domains/model.ts';
 import { configOf } from '#features/network/service-network/core.ts';
 import { MAX_PROBED, Members } from './manifest.ts';
 
@@ -275,6 +276,10 @@ function viewKeptData(ctx: ApiContext, owners: readonly string[]): NonNullable<E
   return [...kept].flatMap(([name, data]) => (data.length === 0 ? [] : { name, data }));
 }
 
+/** A restore must not run it again. That excepts a task which another awaits, and the DNS hook, which exits after each run. */
+const isFinished = (state: ClusterState, task: TaskRecord): boolean =>
+  hasExited(task) && !hasDependents(state, task.spec) && settingsOf(state).hook !== task.spec.name;
+
 function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number] {
   const spec = withEdits(ctx.driver.peer.state(), task.spec);
   const state = ctx.driver.peer.state();
@@ -287,8 +292,7 @@ function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number
     name: spec.name,
     document: documentOf(spec),
     // The queue is not exported, so a restore must not run the command of the job that has the volumes now.
-    // Nor may it run a task that has exited, unless another cannot start without that.
-    desired: holdsSharedVolumes(spec) || (hasExited(task) && !hasDependents(state, spec)) ? 'stopped' : task.desired,
+    desired: holdsSharedVolumes(spec) || isFinished(state, task) ? 'stopped' : task.desired,
     ...(spec.imagePins && { pins: spec.imagePins }),
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
     unprotectedPaths: [...dataLocation(ctx.driver.peer.state(), task).leftBehind],

@@ -1,17 +1,19 @@
 import { expect, it } from 'vitest';
 import { viewExport } from '#features/data/export/view.ts';
+import { domainSettings, SETTINGS_ID } from '#features/network/https-domains/model.ts';
 import { assign, end, submit } from '#test/core/state/fixtures.ts';
 import { testStackSite } from '#test/features/applications/test-stacks/site.ts';
 
-it('exports a task that has exited as stopped, unless another depends on it', async () => {
+it('exports a task that has exited as stopped, unless another depends on it or it is the DNS hook', async () => {
   const { run, ctx, web } = await testStackSite(false);
-  for (const name of ['report', 'crashed', 'migrate', 'server']) {
+  for (const name of ['report', 'crashed', 'migrate', 'server', 'dns']) {
     run(submit(name));
     run(assign(name, 0, 1, 'n1'));
   }
   run(submit('app', { dependsOn: [{ task: 'migrate', condition: 'completed' }] }));
-  for (const id of ['report', 'migrate', web.id]) run(end(id, 0, 1));
+  for (const id of ['report', 'migrate', 'dns', web.id]) run(end(id, 0, 1));
   run(end('crashed', 0, 1, 'failed'));
+  ctx.driver.peer.state().tables.set(domainSettings.prefix, new Map([[SETTINGS_ID, { hook: 'dns' }]]));
 
   const { tasks } = viewExport(ctx, {}, { images: [], seeds: [], dataOwners: [] });
   expect(Object.fromEntries(tasks.map(({ name, desired }) => [name, desired]))).toEqual({
@@ -20,6 +22,7 @@ it('exports a task that has exited as stopped, unless another depends on it', as
     crashed: 'stopped',
     migrate: 'running',
     server: 'running',
+    dns: 'running',
     app: 'running',
   });
 });
