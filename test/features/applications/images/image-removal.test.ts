@@ -79,11 +79,11 @@ it.each([
   const app = { post: vi.fn() };
   const asked = Promise.withResolvers();
   removalRoute(
-    app,
-    { driver: { peer: { state: () => state, facts: () => new Map() } } },
-    { list: async () => new Map([[SELF, [{ references: ['app:1', pinned] }]]]) },
-    { remove: (_node, references) => new Promise(() => asked.resolve(references)) },
+    app as never,
+    { driver: { peer: { state: () => state, facts: () => new Map() } } } as never,
+    { list: async () => new Map([[SELF, [{ references: ['app:1', pinned] }]]]) } as never,
+    { remove: (_node: string, references: string[]) => new Promise(() => asked.resolve(references)) } as never,
   );
-  void app.post.mock.lastCall.at(-1)({ body: { images: ['app:1'], stack } }, { raw: new EventEmitter() });
+  void app.post.mock.lastCall?.at(-1)({ body: { images: ['app:1'], stack } }, { raw: new EventEmitter() });
   expect(await asked.promise).toEqual(isKept ? ['app:1'] : ['app:1', pinned]);
 });

@@ -20,7 +20,7 @@ function newHost() {
     vi.unstubAllEnvs();
     rmSync(home, { recursive: true });
   });
-  return sshMachine({ host: 'new', dataDir: join(home, 'data') }, { id: '1' }, undefined, () => {});
+  return sshMachine({ host: 'new', dataDir: join(home, 'data') }, { id: '1' } as never, undefined, () => {});
 }
 
 it('reads the status of a host without a peer, although the command exits with 1', async () => {
