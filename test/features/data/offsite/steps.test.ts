@@ -21,7 +21,8 @@ async function target() {
   const store = memoryStore();
   const limit = { snapshots: Infinity };
   const goodAt: number[] = [];
-  const records: { key: string; value: object }[] = [];
+  const records: { key: string; value: string }[] = [];
+  const tasks: object[] = [];
   const manifests = (): string[] => [...store.objects.keys()].filter((name) => /^manifests\/.*-\w{32}$/.test(name));
   const write: typeof store.write = async (name, parts, signal) => {
     if (/^manifests\/.*-\w{32}$/.test(name) && manifests().length >= limit.snapshots)
@@ -38,13 +39,13 @@ async function target() {
   function run(kind: RunJob['kind'], fields: Partial<RunJob> = {}, call = record) {
     const { clusterId = 'ours' } = fields;
     const view = { clusterId, goodAt, records, at: Date.now(), dataKeys: [dataKey.toString('base64url')] };
-    const client = { get: async () => ({ ...view, settings: [], tasks: [], removed: [] }) } as unknown as ApiClient;
+    const client = { get: async () => ({ ...view, settings: [], tasks, removed: [] }) } as unknown as ApiClient;
     const job = { kind, clusterId, recoveryKey: RECOVERY_KEY, settings: keeping(9), mayDelete: true };
     const full = { ...job, newestAt: recorded.at(-1)?.at, ...fields } as RunJob;
     return runSteps({ job: full, client, repository, agent: { call, advance: () => {} } });
   }
   for (let i = 0; i < 3; i++) await run('backup');
-  return { store, limit, goodAt, records, manifests, recorded, run };
+  return { store, limit, goodAt, records, tasks, manifests, recorded, run };
 }
 
 it('notices that the snapshots were deleted, in a check and in a backup', async () => {
@@ -105,9 +106,29 @@ it('recovers from a full target once fewer snapshots are to be kept', async () =
 
 it("writes no empty snapshot over another cluster's, and does not prune those", async () => {
   const { records, manifests, run } = await target();
-  for (const { prefix } of [formerTargets, webhooks, ownGrants]) records.push({ key: `${prefix}/new`, value: {} });
+  for (const { prefix } of [formerTargets, webhooks, ownGrants]) records.push({ key: `${prefix}/new`, value: '{}' });
   const fields = { clusterId: 'next', newestAt: undefined, settings: keeping(1) };
   await expect(run('backup', fields)).rejects.toThrow('this cluster is empty');
   await run('prune', fields);
   expect(manifests()).toHaveLength(3);
+});
+
+it("writes no snapshot without tasks over another cluster's tasks, whatever was set up first", async () => {
+  const { records, tasks, run } = await target();
+  const next = { clusterId: 'next', newestAt: undefined };
+  const task = { id: 'id', name: 'web', document: { name: 'web', cmd: ['true'] }, desired: 'running' };
+  tasks.push({ ...task, unprotectedPaths: [], data: [] });
+  await run('backup');
+  const saved = tasks.splice(0);
+  records.push({ key: 'secret/token', value: '{}' });
+  await expect(run('backup', next)).rejects.toThrow('this cluster is empty');
+  tasks.push(...saved);
+  await run('backup', next);
+});
+
+it('saves a restored cluster that never had tasks', async () => {
+  const { records, manifests, run } = await target();
+  records.push({ key: 'secret/token', value: '{}' });
+  await run('backup', { clusterId: 'next', newestAt: undefined });
+  expect(manifests()).toHaveLength(4);
 });

@@ -53,8 +53,11 @@ async function refuseIfEmpty(work: Work, newest: Listed | undefined): Promise<vo
   const { job, repository } = work;
   if (!newest || clusterOf(newest, await repository.header(), parseRecoveryKey(job.recoveryKey)) === job.clusterId)
     return;
-  const { tasks, records = [] } = await work.client.get<ExportView>('/v1/export');
-  if (tasks.length === 0 && records.every(({ key }) => SET_UP.test(key)))
+  const { tasks, keptData = [], records = [] } = await work.client.get<ExportView>('/v1/export');
+  if (tasks.length > 0 || keptData.length > 0) return;
+  // A secret or a domain setting does not make up for the other cluster's tasks or data.
+  const hadMore = newest.about.tasks > 0 || newest.about.sizeBytes > 0;
+  if (hadMore || records.every(({ key }) => SET_UP.test(key)))
     throw new TaskOrgError('refused', "this cluster is empty, and the newest snapshot is another cluster's", {
       hint: 'restore it first: task-org cluster restore --from TARGET',
     });
