@@ -179,3 +179,13 @@ test.skipIf(lacks(...GIT_NEEDS))(
     expect([await clone.refresh(), (await clone.head())?.id]).toEqual([undefined, id]);
   },
 );
+
+test.skipIf(lacks(...GIT_NEEDS))('a refresh with a refused token fails, so that no poll logs in again', async () => {
+  const server = new GitServer(newDirectory());
+  const clone = await cloneOf(await overHttps(server));
+  const id = server.push('First', { text: '1' });
+  await clone.fetch(await clone.poll());
+  fs.writeFileSync(server.file('token'), 'another');
+  await expect(clone.refresh()).rejects.toMatchObject({ hint: expect.stringContaining('--token-file') });
+  expect((await clone.head())?.id).toBe(id);
+});

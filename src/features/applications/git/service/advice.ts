@@ -19,11 +19,16 @@ const CAUSES = [
   ['no-repository', /not found|not be found|not appear to be a git|is this a git repository|from redirection/i],
 ] as const;
 
-/** The step that corrects a failed poll or fetch. `message` has the error output. */
-export function adviceFor({ name, url, ca }: Repository, message: string): string {
+/** `message` has the error output of a failed poll or fetch. */
+export function causeOf(message: string): (typeof CAUSES)[number][0] | undefined {
   // Git quotes the URL, whose words say nothing about the cause.
   const output = message.replace(/'[^' ]*\/[^' ]*'|https?:\/\/\S+/g, '');
-  const [cause] = CAUSES.find(([, pattern]) => pattern.test(output)) ?? [];
+  return CAUSES.find(([, pattern]) => pattern.test(output))?.[0];
+}
+
+/** The step that corrects a failed poll or fetch. */
+export function adviceFor({ name, url, ca }: Repository, message: string): string {
+  const cause = causeOf(message);
   const set = `task-org git set ${name}`;
   const cloneUrl = WEB_PAGE.exec(url)?.[1];
   // Servers ask for a login at an address that has no repository, so as not to reveal the private ones.

@@ -7,7 +7,7 @@ import type { Commit } from '#features/applications/stack-updates/model.ts';
 import { type GitOptions, git } from '../git-program.ts';
 import { type Credentials, GIT_LIMITS, type Repository } from '../model.ts';
 import { protocolOf } from '../url.ts';
-import { adviceFor } from './advice.ts';
+import { adviceFor, causeOf } from './advice.ts';
 
 const FETCH_TIMEOUT_MS = 10 * 60_000;
 /** Each fetch adds a pack. The clone is made again at this number, which costs less than a repack of a shallow clone. */
@@ -151,13 +151,16 @@ export class Clone {
     });
   }
 
-  /** Updates an existing clone with one connection, where `poll` and `fetch` need two. Returns the new head, or undefined if those have to do it. */
+  /** Updates an existing clone with one connection, where `poll` and `fetch` need two. Returns the new head, or undefined if those have to do it. Throws if the login is refused. */
   async refresh(): ReturnType<Clone['head']> {
     if (!existsSync(this.gitDir) || (await this.#isWorn())) return undefined;
     try {
       await this.#download();
       return await this.head();
-    } catch {
+    } catch (error) {
+      // A poll would be a second refused login, and servers block a machine after a few.
+      const cause = causeOf((error as Error).message);
+      if (cause === 'login' || cause === 'deploy-key') throw error;
       // While the server is down, the clone still serves the stacks that wait.
       const names = await readdir(this.gitDir, { recursive: true });
       if (names.some((name) => /\.lock$|\/tmp_/.test(name))) await this.discard();

@@ -183,7 +183,7 @@ export class Follower {
     if (!polls && (local !== undefined || fetched.error !== undefined))
       return { head: local, error: fetched.error?.message };
     try {
-      // A request usually announces a commit. After a failure, a second connection would be a second refused login.
+      // A request usually announces a commit. After a failure, the poll names the cause with one connection.
       const refreshed = isRequested && fetched.error === undefined ? await clone.refresh() : undefined;
       const id = refreshed?.id ?? (await clone.poll());
       const isNew = id !== fetched.head?.id || fetched.error !== undefined;
