@@ -1,4 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
+import { createClusterView } from '#core/master/cluster-view.ts';
 import { createCatalog } from '#core/state/catalog.ts';
 import { beginReplacement, endReplacement, stopForReplacement, replacements } from '#core/state/replacements.ts';
 import { replicatedVolumes } from '#core/state/replicated-volumes.ts';
@@ -59,9 +60,11 @@ function cluster(version = 14, onNodeLoss: 'reschedule' | 'wait' = 'reschedule')
   const remote = new Map([['n2', n2]]);
   let now = 0;
   const peer = { self: 'n1', state: () => state, members: () => remote, facts: () => remote };
+  const silence = { kind: 'unsure' };
+  const clusterView = () => ({ condition: () => silence });
   const ctx = {
     self: 'n1',
-    driver: { peer, propose, readCurrent: async () => ({ ok: true, result: { ok: true } }) },
+    driver: { peer, propose, clusterView, readCurrent: async () => ({ ok: true, result: { ok: true } }) },
     data: { saveStopped, isFinal, isSaving: async () => false },
     views: { dataWarnings: () => [] },
     // Every reading is 20 s later, so that timeouts pass quickly.
@@ -89,12 +92,15 @@ function cluster(version = 14, onNodeLoss: 'reschedule' | 'wait' = 'reschedule')
     records: replacements.all(state).size,
   });
   /** What a master proposes that sees n1 in this state. */
-  const masterStep = (status: string) => {
-    const members = new Map([['n1', { status }]]);
-    const seen = { state, members, self: 'n2', wall: START, isAlive: () => status === 'alive' };
-    for (const command of replacementController.create()(seen as never, 0 as never).commands ?? []) run(command);
+  const masterStep = (status: string, now = 0) => {
+    const members = new Map([['n1', { status, since: 0 }]]);
+    const time = { since: 0, now, wall: START, agentDownMs: 5000 };
+    const seen = { ...createClusterView('n2' as never, { state, members } as never, time as never), self: 'n2' };
+    const { commands = [], wakeAt } = replacementController.create()(seen as never, now as never);
+    for (const command of commands) run(command);
+    return wakeAt;
   };
-  return { state, ctx, run, n2, propose, saveStopped, isFinal, task, chosen, restore, view, masterStep };
+  return { state, ctx, run, n2, silence, propose, saveStopped, isFinal, task, chosen, restore, view, masterStep };
 }
 
 const UNCHANGED = { db: 'running', web: 'running', newest: rootOf(2), records: 0 };
@@ -108,6 +114,15 @@ describe.each([14, 15])('at records version %i', (version) => {
     expect(await c.restore()).toEqual({ items: [{ set: SET, backup: rootOf(1), former: rootOf(2) }] });
     expect(c.saveStopped).toHaveBeenCalledWith(SET, 'n2', expect.anything());
     expect(c.view()).toEqual({ ...RESTORED, web: 'stopped' });
+  });
+
+  it('takes a replica under a silent agent for stopped only once its machine is lost', async () => {
+    const c = cluster(version);
+    Object.assign(c.n2, { status: 'agent-down', copies: [{ taskId: 'db', state: 'stopping' }] });
+    await expect(c.restore()).rejects.toMatchObject({ code: 'timeout' });
+    c.silence.kind = 'lost';
+    await c.restore();
+    expect(c.view()).toEqual(RESTORED);
   });
 
   it('starts a task again that does not stop in time', async () => {
@@ -271,6 +286,13 @@ describe.each([
     for (const status of ['alive', 'suspect']) c.masterStep(status);
     expect(c.view().records).toBe(1);
     c.masterStep('dead');
+    expect(c.view()).toEqual(outcome);
+  });
+
+  it("the master waits out an agent's short silence, but not a long one", async () => {
+    const c = await interrupted();
+    expect([c.masterStep('agent-down', 800), c.view().records]).toEqual([5000, 1]);
+    c.masterStep('agent-down', 5000);
     expect(c.view()).toEqual(outcome);
   });
 

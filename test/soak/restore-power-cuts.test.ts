@@ -187,10 +187,11 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))(`power cuts during restores, se
     const { primary } = await untilInSync();
     const begunAt = Date.now();
     const restore = beginRestore('A', primary);
-    await until('the restore is committed', WAIT_MS, restore.isCommitted);
+    const succeeded = restore.ended.then((result) => expect(result).toMatchObject({ code: 0 }));
+    await Promise.race([until('the restore is committed', WAIT_MS, restore.isCommitted), succeeded]);
     usualMs.commit = Date.now() - begunAt;
     usualMs.start = (await until('the task starts', WAIT_MS, restore.launchedAt)) - begunAt - usualMs.commit;
-    expect(await restore.ended).toMatchObject({ code: 0 });
+    await succeeded;
     await untilWriting();
     judgeStarts('A');
     expect(expected.state).toBe('A');

@@ -5,6 +5,7 @@ import { unlimitedLeasesInForce } from '#core/state/unlimited-leases.ts';
 import { pollUntil } from '#driver/retry.ts';
 import { dataSetOf } from '#model/backups.ts';
 import { TaskOrgError } from '#model/errors.ts';
+import type { NodeId } from '#model/ids.ts';
 import { isActive, type TaskRecord } from '#model/records.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { saveLastWrites } from './last-writes.ts';
@@ -79,9 +80,14 @@ export async function untilGone(
   hint = 'task-org ps -a; then the same again',
 ): Promise<void> {
   const { peer } = driver;
+  const isAwaited = (node: NodeId): boolean => {
+    const status = peer.members().get(node)?.status;
+    // A busy agent can be silent for a moment, while its replicas still run.
+    return status === 'agent-down' ? driver.clusterView().condition(node).kind !== 'lost' : mayAnswer(status);
+  };
   const left = () =>
     [...peer.facts()]
-      .filter(([node]) => node === peer.self || mayAnswer(peer.members().get(node)?.status))
+      .filter(([node]) => node === peer.self || isAwaited(node))
       .flatMap(([node, { copies: replicas }]) =>
         replicas.flatMap(({ taskId, slot, state }) =>
           taskId === task.id && state !== 'finished' && state !== 'failed'

@@ -1,13 +1,15 @@
 import type { SlotKey } from '#core/lease/types.ts';
 import { whatIf } from '#core/master/what-if.ts';
+import { earlier } from '#core/peer/context.ts';
 import type { ControllerContext, LeaderController, Prefetch } from '#core/peer/controllers.ts';
 import type { FeatureCore } from '#core/peer/feature.ts';
 import { dataLocation } from '#core/state/data-location.ts';
 import { beginReplacement, endReplacement, replacements, stopForReplacement } from '#core/state/replacements.ts';
 import { reusableVolume } from '#core/state/replicated-volumes.ts';
 import { dataSetOf } from '#model/backups.ts';
+import type { Command } from '#model/commands.ts';
 import { formatGeneration } from '#model/generation.ts';
-import type { NodeId } from '#model/ids.ts';
+import type { MonoMs, NodeId } from '#model/ids.ts';
 import type { TaskRecord } from '#model/records.ts';
 import { isExclusive } from '#model/task-spec.ts';
 import { expireUndoPoints, markSeen, recordDifference, undoPointExpiry } from './core-branches.ts';
@@ -86,15 +88,20 @@ export const prefetchController: LeaderController = {
   },
 };
 
-/** Starts the tasks again when the peer that was replacing their data has died. */
+/** Starts the tasks again once the peer that was replacing their data is lost. A busy agent's short silence cancels nothing. */
 export const replacementController: LeaderController = {
   name: 'data-replacements',
   isActive: (state) => replacements.all(state).size > 0,
-  create: () => (ctx) => ({
-    commands: [...replacements.all(ctx.state)]
-      .filter(([, { node }]) => !ctx.isAlive(node) && ctx.members.get(node)?.status !== 'suspect')
-      .map(([id]) => endReplacement.create({ by: ctx.self, at: ctx.wall }, { id })),
-  }),
+  create: () => (ctx) => {
+    const commands: Command[] = [];
+    let wakeAt: MonoMs | undefined;
+    for (const [id, { node }] of replacements.all(ctx.state)) {
+      const condition = ctx.condition(node);
+      if (condition.kind === 'lost') commands.push(endReplacement.create({ by: ctx.self, at: ctx.wall }, { id }));
+      if (condition.kind === 'unsure') wakeAt = earlier(wakeAt, condition.until);
+    }
+    return { commands, ...(wakeAt !== undefined && { wakeAt }) };
+  },
 };
 
 export const backupCore: FeatureCore = {
