@@ -53,6 +53,8 @@ const HealthSchema = Type.Union([
   Type.Literal('unhealthy'),
 ]);
 
+export const isStarted = (state: ReplicaState): boolean => state === 'starting' || state === 'running';
+
 export const ReplicaFactSchema = Closed({
   taskId: TaskIdSchema,
   slot: SlotNumber,
@@ -64,6 +66,7 @@ export const ReplicaFactSchema = Closed({
   /** It is not healthy now, but this or an earlier run was, or lasted a while without a check. Since version 9. */
   hasServed: Type.Optional(Type.Literal(true)),
   startedAt: Null(WallSchema),
+  /** While it is starting or running: of the run before its latest restart. */
   exitCode: ExitCode,
   restarts: Whole(),
   /** Plain words; empty when all is well. */

@@ -261,6 +261,7 @@ function onExit(ctx: ReconcileState, replica: Replica, exit: Exit): void {
   const pause = backoffMs(spec.restart.backoffMs, spec.restart.backoffCapMs, replica.streak);
   replica.streak++;
   replica.restarts++;
+  replica.restartedAfter = exit.exitCode;
   ctx.report(replica, 'restarting', exit.error || `exited with code ${exit.exitCode ?? 'unknown'}`);
   replica.error = exit.error || (exit.exitCode === 0 ? '' : `exited with code ${exit.exitCode ?? 'unknown'}; restarts`);
   waitFor(ctx, replica, 'backoff', pause);

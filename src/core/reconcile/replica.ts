@@ -1,4 +1,4 @@
-import type { ReplicaFact, ReplicaState } from '#model/facts.ts';
+import { isStarted, type ReplicaFact, type ReplicaState } from '#model/facts.ts';
 import { compareGeneration } from '#model/generation.ts';
 import { assertNever, type MonoMs, type WallMs } from '#model/ids.ts';
 import type { HealthCheck, TaskSpec } from '#model/task-spec.ts';
@@ -90,6 +90,8 @@ export interface Replica {
   startedMono: MonoMs | undefined;
   /** Restarts under this generation, counted as Docker counts them: never reset. */
   restarts: number;
+  /** Of the run before the latest of these restarts. */
+  restartedAfter: number | null;
   /** Why a run was interrupted. Reported with the next start, which never comes if the slot has moved meanwhile. */
   restartReason: string | undefined;
   /** Restarts in quick succession: the exponent of the back-off. */
@@ -163,6 +165,7 @@ export function createReplica(
     startedAt: null,
     startedMono: undefined,
     restarts: 0,
+    restartedAfter: null,
     restartReason: undefined,
     streak: 0,
     startTries: 0,
@@ -270,17 +273,18 @@ export const QUEUED = { error: 'waits for its turn to start', cause: { kind: 'qu
 
 export function factOf(replica: Replica, waitsFor: string): ReplicaFact {
   const lateNote = hasLateChecks(replica) ? LATE_NOTE : '';
+  const state = stateOf(replica);
   return {
     taskId: replica.key.taskId,
     slot: replica.key.slot,
     generation: replica.key.generation,
     ...(replica.specVersion > 1 && { specVersion: replica.specVersion }),
-    state: stateOf(replica),
+    state,
     // Its checks are suspended, and `none` would count as passing them.
     health: (replica.frozen || replica.phase === 'lost') && healthCheckOf(replica) ? 'starting' : replica.health,
     ...(replica.hasServed && replica.health !== 'healthy' && { hasServed: true }),
     startedAt: replica.startedAt,
-    exitCode: replica.exit?.exitCode ?? null,
+    exitCode: isStarted(state) ? replica.restartedAfter : (replica.exit?.exitCode ?? null),
     restarts: replica.restarts,
     error: (replica.frozen ? FROZEN_NOTE : replica.error) || (replica.phase === 'waiting' ? waitsFor : lateNote),
     ...(replica.frozen

@@ -86,6 +86,7 @@ export const SlotView = Type.Object({
   startedAt: Nullable(Type.Number({ description: 'epoch ms' })),
   health: Type.String(),
   exitCode: Nullable(Type.Number()),
+  lastExitCode: Type.Optional(Type.Number({ description: 'of the run before, once it has been restarted' })),
   restarts: Type.Number(),
   error: Type.String(),
   cause: CauseView<ReplicaCause>(

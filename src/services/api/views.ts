@@ -11,7 +11,7 @@ import type { Waiting } from '#core/master/types.ts';
 import { replicaKey } from '#core/peer/facts-store.ts';
 import type { Peer } from '#core/peer/peer.ts';
 import { TaskOrgError } from '#model/errors.ts';
-import type { ReplicaFact } from '#model/facts.ts';
+import { isStarted, type ReplicaFact } from '#model/facts.ts';
 import { formatGeneration } from '#model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '#model/ids.ts';
 import { keptTieOf } from '#model/machine-ties.ts';
@@ -205,6 +205,11 @@ export const dataOwner = (peer: Pick<Peer, 'state'>, task: TaskRecord): TaskReco
     ? groupOwner(peer.state(), task.spec)
     : undefined;
 
+function exitCodesOf(replica: ReplicaFact | undefined): Pick<SlotView, 'exitCode' | 'lastExitCode'> {
+  if (replica === undefined || replica.exitCode === null) return { exitCode: null };
+  return isStarted(replica.state) ? { exitCode: null, lastExitCode: replica.exitCode } : { exitCode: replica.exitCode };
+}
+
 export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView {
   const placed = placedReplica(l.peer, task, slot, l.replicaOf, l.provisional);
   const replica = placed?.fact;
@@ -233,7 +238,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     generation: provisional ? named(l.peer, formatGeneration(replica.generation)) : formatGeneration(slot.generation),
     startedAt: replica?.startedAt ?? null,
     health: replica?.health ?? 'none',
-    exitCode: ended ? (slot.state as { exitCode: number | null }).exitCode : (replica?.exitCode ?? null),
+    ...(ended ? { exitCode: (slot.state as { exitCode: number | null }).exitCode } : exitCodesOf(replica)),
     restarts: replica?.restarts ?? 0,
     error,
     ...(wait && awaited && { error: describeFailoverWait(wait, awaited), failoverWait: { ...wait, node: awaited } }),

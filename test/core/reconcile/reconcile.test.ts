@@ -339,6 +339,14 @@ describe('restart policy', () => {
     expect(b.fact()?.startedAt).not.toBeNull();
   });
 
+  test('the exit code outlasts the back-off, which may be shorter than the pause between two polls', () => {
+    const { b, d } = run('always', 4);
+    b.until(b.core.nextWake() ?? 0);
+    expect(b.fact()).toMatchObject({ state: 'starting', restarts: 1, exitCode: 4 });
+    b.started(d);
+    expect(b.fact()).toMatchObject({ state: 'running', restarts: 1, exitCode: 4 });
+  });
+
   test('back-off doubles up to its cap and starts again after ten steady seconds; attempts are counted for the generation', () => {
     const { b, d } = run('always', 1, 6);
     const pauses: number[] = [];

@@ -9,10 +9,14 @@ import { type Replica, replicasOf } from './replicas.ts';
 
 const WAIT_POLL_MS = 200;
 
+/** A restart can begin and end between two polls. */
+const exitCodeOf = ({ exitCode, lastExitCode }: Replica): number | null => exitCode ?? lastExitCode ?? null;
+
 /** As in Docker, an exit counts even if the restart policy starts the container again. A replica that moves has not ended. */
-function hasEnded({ state, restarts, exitCode }: Replica, first: Replica | undefined): boolean {
+function hasEnded(replica: Replica, first: Replica | undefined): boolean {
+  const { state, restarts } = replica;
   if (['finished', 'failed', 'stopped'].includes(state)) return true;
-  return exitCode !== null && (state === 'backoff' || restarts > (first?.restarts ?? restarts));
+  return exitCodeOf(replica) !== null && (state === 'backoff' || restarts > (first?.restarts ?? restarts));
 }
 
 export function waitCommand(compose: Command): void {
@@ -28,7 +32,8 @@ export function waitCommand(compose: Command): void {
       const replicas = replicasOf(await fetchServices(client, findProjectName(options), names));
       before ??= replicas;
       for (const replica of replicas) {
-        const { name, exitCode } = replica;
+        const { name } = replica;
+        const exitCode = exitCodeOf(replica);
         const first = before.find((one) => one.name === name);
         if (ended.has(name) || !hasEnded(replica, first)) continue;
         ended.set(name, exitCode);
