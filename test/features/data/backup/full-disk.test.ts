@@ -14,6 +14,7 @@ import { createPutRemotely } from '#storage/blobs/put-remotely.ts';
 import { monoMs, type NodeId, nodeId } from '#model/ids.ts';
 import { createBlobService } from '#storage/blobs/blob-service.ts';
 import { streamCaptureWith } from '#storage/blobs/stream-capture.ts';
+import { PIN_MS } from '#storage/transfer/chunk-streams.ts';
 import { DataCluster, SET } from '#test/fixtures/data-cluster.ts';
 import { chunksIn, never } from '#test/fixtures/trees.ts';
 
@@ -98,6 +99,24 @@ it('the hand-over needs no local space, and gives the master more time while it 
   isFull = false;
   await createRounds({ ...source, catchUp: async () => false }, never)({ scrub: false, collect: false });
   expect(await onDisk.stamp(SET)).toMatchObject({ root: cluster.newest?.root, settled: true, recorded: true });
+});
+
+it('a large backup without a local copy is not recorded once its pins may have ended', async () => {
+  vi.spyOn(source.blobs.large, 'isLarge').mockReturnValue(true);
+  vi.spyOn(source.unconfirmed, 'last').mockReturnValue(cluster.newest);
+  const first = cluster.newest?.root;
+  let waitedMs = 0;
+  const clock = { ...source.clock, mono: () => monoMs(source.clock.mono() + waitedMs) };
+  const catchUp = async () => {
+    waitedMs += PIN_MS;
+    return true;
+  };
+  await handOverOwed({ ...source, clock, catchUp }, never);
+  expect([waitedMs, cluster.newest?.root, 'released' in cluster.slot.state]).toEqual([PIN_MS, first, false]);
+
+  await handOverOwed(source, never);
+  expect(cluster.slot.state).toMatchObject({ released: true });
+  expect(cluster.newest?.root).not.toBe(first);
 });
 
 it('nothing is sent to machines that lack the room to store and restore what was added', async () => {

@@ -124,7 +124,7 @@ export async function backUp(
   const record = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at, spanMs });
   if (settled && equalsExpiredBackup(ctx, { ...stamp, root: taken.root, settled })) return record;
   const backup = await withLoss(ctx, set, record, { isStopped: settled, isReread: found.root === null }, signal);
-  checkStillHeld(ctx, backup.sizeBytes, confirmedAt);
+  checkStillHeld(ctx, backup.sizeBytes, settled, confirmedAt);
   ctx.unconfirmed.proposed(set, backup, ancestors);
   const isAtRest = activeVolume(peer.state(), set)?.atRest !== undefined;
   const isOnAllCopies = (!settled || isAtRest) && taken.flushError === undefined;

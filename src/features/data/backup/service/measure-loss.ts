@@ -53,7 +53,8 @@ export async function withLoss(
     isReread: isReread || !sameGeneration(former.generation, backup.generation),
     ...criteriaOf(watchFor(known), backup.at, policyOfSet(state, known)?.everyMs ?? 0),
   };
-  const timeoutMs = Math.min(TIMEOUT_MS[isStopped ? 'stopped' : 'running'], heldForMs(ctx, backup.sizeBytes) / 2);
+  const heldMs = heldForMs(ctx, backup.sizeBytes, isStopped);
+  const timeoutMs = Math.min(TIMEOUT_MS[isStopped ? 'stopped' : 'running'], heldMs / 2);
   return { ...backup, ...(await measured(ctx, set, request, timeoutMs, signal)) };
 }
 

@@ -54,13 +54,16 @@ export async function storeBackup<T extends Taken>(
   }
 }
 
-/** The time from `storeBackup` until its record must be proposed. Half of a pin may be over at first, and the commit needs a minute. */
-export const heldForMs = ({ blobs }: BackupContext, sizeBytes: number): number =>
-  (blobs.large.isLarge(sizeBytes) ? MAX_LEASE_MS : PIN_MS) / 2 - 60_000;
+/**
+ * The time from `storeBackup` until its record must be proposed. Half of a pin may be over at first, and the commit needs a minute.
+ * Stopped data may have been sent without a local copy, which takes no leases.
+ */
+export const heldForMs = ({ blobs }: BackupContext, sizeBytes: number, isStopped: boolean): number =>
+  (!isStopped && blobs.large.isLarge(sizeBytes) ? MAX_LEASE_MS : PIN_MS) / 2 - 60_000;
 
 /** Call it just before the proposal: a record must not name holders that may have collected the chunks since `confirmedAt`. */
-export function checkStillHeld(ctx: BackupContext, sizeBytes: number, confirmedAt: number): void {
-  if (ctx.clock.mono() - confirmedAt > heldForMs(ctx, sizeBytes))
+export function checkStillHeld(ctx: BackupContext, sizeBytes: number, isStopped: boolean, confirmedAt: number): void {
+  if (ctx.clock.mono() - confirmedAt > heldForMs(ctx, sizeBytes, isStopped))
     throw new TaskOrgError('busy', 'the backup was not recorded, because its holders may no longer have it', {
       retryable: true,
     });

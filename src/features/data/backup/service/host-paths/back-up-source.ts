@@ -104,7 +104,7 @@ export async function backUpSource(
   if (newest?.root !== root) {
     const confirmedAt = clock.mono();
     const measured = await withLoss(ctx, set, backup, { isStopped: false, isReread: false }, signal);
-    checkStillHeld(ctx, backup.sizeBytes, confirmedAt);
+    checkStillHeld(ctx, backup.sizeBytes, false, confirmedAt);
     await commit(
       ctx,
       'its backup',
