@@ -295,7 +295,8 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
     expect(await upgrade('9.0.0', DEFECTS.crash)).toContain('upgrade to 9.0.0');
     expect(await taskOrg('events')).toContain('stock: the new peer exited: Error: planted defect; it runs');
     expect(await installed()).toBe(before);
-    expect(await upgrade('9.0.1')).toMatch(/stock +upgraded/);
+    // The lab host has no service, so the command skips it and exits with 1.
+    expect(await upgrade('9.0.1')).toMatch(/^stock: upgraded$.* is done\nwarning: not upgraded: node1$/ms);
     expect(await installed()).toBe('9.0.1\nClient  9.0.1\nPeer    9.0.1');
     expect(await machine.sh('dpkg --verify task-org | grep -v /usr/share/doc/ || true')).toBe('');
     expect(await containers()).toBe(started);
