@@ -40,7 +40,9 @@ export function isCorruption(error: unknown): boolean {
   const { codes, text } = chain(error);
   return (
     codes.has('LEVEL_CORRUPTION') ||
-    /\.ldb: (invalid argument|no such file)/i.test(text) ||
+    /\.ldb: invalid argument/i.test(text) ||
+    // A table, or the manifest that CURRENT names. Without LOCK, the directory itself is missing.
+    /\/db\/(?!LOCK:)[^/]*: no such file/i.test(text) ||
     /corrupt|missing files|does not exist \(create_if_missing|bad magic|not an sstable/i.test(text)
   );
 }
@@ -80,7 +82,7 @@ export function storeError(error: unknown, dataDir: string, when: 'opened' | 're
     return make(
       'data_dir_unusable',
       `the data directory ${dataDir} cannot be used: ${refused?.toLowerCase() ?? text}`,
-      'it must be a directory that this user may read and write, on a disk that is not mounted read-only',
+      `this user must be able to read and write all of it, including ${dataDir}/db, and its disk must not be mounted read-only`,
     );
   }
   return make(

@@ -1,3 +1,4 @@
+import { globSync } from 'node:fs';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Level } from 'level';
@@ -25,8 +26,12 @@ const MERGE_WRITES = 64;
 /** Operations in one batch of a snapshot being written beside the state. */
 const STAGE_OPS = 500;
 
-const databaseAt = (dataDir: string): Database =>
-  new Level(join(dataDir, 'db'), { keyEncoding: 'utf8', valueEncoding: 'view' });
+function databaseAt(dataDir: string): Database {
+  const location = join(dataDir, 'db');
+  // LevelDB takes a database without the file CURRENT for a new one, and would delete its tables.
+  const createIfMissing = globSync('*.ldb', { cwd: location }).length === 0;
+  return new Level(location, { keyEncoding: 'utf8', valueEncoding: 'view', createIfMissing });
+}
 
 /**
  * Opens (or makes) the store of one peer under `dataDir`: the database `db/` and the vote file `votes`.

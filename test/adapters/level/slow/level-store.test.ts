@@ -139,6 +139,22 @@ describe('level store on a damaged disk', () => {
     }
   });
 
+  it.each([
+    ['CURRENT names no file', () => writeFile(join(dataDir, 'db/CURRENT'), 'junk\n')],
+    ['CURRENT is empty', () => truncate(join(dataDir, 'db/CURRENT'))],
+    ['CURRENT is missing', () => unlink(join(dataDir, 'db/CURRENT'))],
+    [
+      'the manifest is missing',
+      async () => unlink(join(dataDir, 'db', (await readFile(join(dataDir, 'db/CURRENT'), 'utf8')).trim())),
+    ],
+  ])('loses nothing if %s', async (_, damage) => {
+    await filled();
+    // Opening turns the log file into a table.
+    const before = await loadAndClose();
+    await damage();
+    expect(await loadAndClose()).toEqual(before);
+  });
+
   it('a database that was deleted under a vote file is lost, not new', async () => {
     await filled();
     await rm(join(dataDir, 'db'), { recursive: true });
