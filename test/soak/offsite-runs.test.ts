@@ -67,6 +67,7 @@ async function restoredRows(cluster: TestCluster, from: string): Promise<Buffer>
   writeFileSync(keyFile, RECOVERY_KEY, { mode: 0o600 });
   expect(await cluster.cli(1, ['cluster', 'restore', '--from', from, '--key-file', keyFile])).toMatchObject({
     code: 0,
+    stderr: expect.not.stringContaining('this cluster is empty'),
   });
   await cluster.untilRunning(1, 'ledger');
   return readFileSync(join(cluster.dataDir(1), 'volumes', 'ledger.0', 'book', 'rows'));
@@ -222,7 +223,9 @@ describe.skipIf(lacks('soak', 'program:rclone', 'file:/usr/sbin/sshd'))(
       expect(readdirSync(join(disk, 'manifests'))).toEqual(before);
 
       expect((await restoredRows(cluster, disk)).toString()).toBe('old rows');
-      await offsite.run('vault', 'backup');
+      const { runs, snapshot: own } = await offsite.show('vault');
+      expect(runs[0] ?? own, 'the restore starts a backup').toBeDefined();
+      await offsite.when('vault', 'has a snapshot', (target) => target.snapshot);
       expect(await offsite.run('vault', 'backup')).toMatchObject({ removed: { snapshots: 1 } });
       expect(readdirSync(join(disk, 'manifests'))).toEqual(expect.arrayContaining(before));
       expect(await cluster.cli(1, ['cluster', 'restore', '--from', 'vault'])).toMatchObject({

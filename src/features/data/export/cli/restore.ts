@@ -79,14 +79,29 @@ async function restore(
   printWarnings(done.guard.warnings);
   await printWaiting(client, source, done);
   throwProblems(done, time);
+  const isWhole = !done.guard.isOn && only.length === 0 && stack === undefined;
+  const offsiteNotes = isWhole ? await retryOffsite(client) : [];
   if (format === 'json') return;
   note(`as of ${time}; task-org ps shows how they start`);
-  if (!done.guard.isOn && only.length === 0 && stack === undefined) await noteWhatIsLeft(client);
+  for (const text of offsiteNotes) note(text);
+  if (isWhole) await noteWhatIsLeft(client);
+}
+
+/** A target that was adopted before the restore has refused the empty cluster. Returns what to say of the targets with problems. */
+async function retryOffsite(client: ApiClient): Promise<string[]> {
+  const { offsiteProblems = [] } = await client.get<ClusterView>('/v1/cluster');
+  const notes = offsiteProblems.map(({ target, kind, cause, remedy }) => {
+    const asItIs = `${cause}; ${remedy}`;
+    if (kind !== 'failing') return asItIs;
+    return client.json('POST', `/v1/offsite/${encodeURIComponent(target)}/backup`).then(
+      () => `the backup to the off-site target ${target} is tried again; task-org offsite ls shows the result`,
+      () => asItIs,
+    );
+  });
+  return await Promise.all(notes);
 }
 
 async function noteWhatIsLeft(client: ApiClient): Promise<void> {
-  const { offsiteProblems = [] } = await client.get<ClusterView>('/v1/cluster');
-  for (const { cause, remedy } of offsiteProblems) note(`${cause}; ${remedy}`);
   const { items } = await client.get<{ items: unknown[] }>('/v1/webhooks');
   if (items.length === 0) note('The snapshot has no webhook, so no alerts are sent: task-org webhook add');
   note('If a machine was stolen, replace the keys after adding the off-site targets: task-org cluster rotate-keys');
