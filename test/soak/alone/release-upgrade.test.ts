@@ -86,7 +86,8 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
       await loadExampleImages(lab, 1);
       await compose('up', '--wait', '--wait-timeout', '300');
       for (const host of HOSTS) {
-        const flags = ['--wait', '--name', `backed-up-${host}`, '-v', 'data:/data', '--backup', '1h'];
+        const data = ['-v', 'data:/data', '--replication', 'none', '--backup', '1h'];
+        const flags = ['--wait', '--name', `backed-up-${host}`, ...data];
         await cluster.taskOrg(1, 'run', ...flags, '--stop-signal', 'SIGKILL', 'busybox:1.36-musl', 'sleep', '1000000');
         const task = (await cluster.list(1, 'ps')).find(({ name }) => name === `backed-up-${host}`);
         if (task.node !== `node${host}`) await cluster.taskOrg(1, 'migrate', task.name, '--to', `node${host}`);
